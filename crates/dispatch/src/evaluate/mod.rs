@@ -145,7 +145,7 @@ impl Task {
     fn copy_scan_cursors(&mut self, all: &mut Cursors) -> Cursors {
         let named =
             Vec::from_iter(self.request.batches().flat_map(|batch| &batch.items).flat_map(|item| item.work.cursors()));
-        self.cursors.get_or_insert_with(|| all.branch(&named).into()).twin(&named)
+        Cursors::clone(self.cursors.get_or_insert_with(|| all.branch(&named).into()))
     }
 }
 

@@ -37,7 +37,7 @@ pub trait CursorTable {
 ///
 /// Cursors are a seeded permutation of a counter. So a cursor from before a restart practically never matches a current
 /// scan, which would miss keys.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub struct Cursors {
     entries: BTreeMap<u64, Entry>,
     /// The cursors in the order of their creation.
@@ -65,6 +65,9 @@ impl Cursors {
 
     /// Maximum total size of positions: a thousand bytes per cursor. Only very long keys reach this first.
     pub const BYTES_MAX: usize = 16 << 20;
+
+    /// A branch also gets so many of the newest cursors. A script may read its cursor from a key, so its arguments do not name it.
+    const BRANCH_NEWEST_MAX: usize = 32;
 
     /// An empty table. The seed should be drawn at random at every start.
     pub fn new(seed: u64) -> Cursors {
@@ -104,11 +107,13 @@ impl Cursors {
         twin
     }
 
-    /// A copy with only the given cursors that returns different numbers: for an evaluation on another thread whose
+    /// A copy with the given and the newest cursors that returns different numbers: for an evaluation on another thread whose
     /// result is used. [`Cursors::join`] merges its new cursors back.
     #[must_use]
     pub fn branch(&mut self, cursors: &[u64]) -> Cursors {
-        Cursors { seed: self.draw(), issued: 0, drawn: 0, ..self.twin(cursors) }
+        let newest = self.oldest.iter().rev().take(Self::BRANCH_NEWEST_MAX);
+        let copied = Vec::from_iter(cursors.iter().chain(newest).copied());
+        Cursors { seed: self.draw(), issued: 0, drawn: 0, ..self.twin(&copied) }
     }
 
     /// Merges the cursors that a copy has created.

@@ -30,6 +30,11 @@ for long_call in range(3):
         assert len(pages) < 100, "the scan does not end"
     assert sorted(name for page in pages for name in page) == sorted(comb), f"call {long_call} was long"
 
+# The arguments do not show a cursor that the script keeps in a key.
+script = "local page = redis.call('scan', redis.call('get', KEYS[1]) or 0) redis.call('set', KEYS[1], page[1]) return page[1]"
+assert any(client.eval(script, 1, "cursor") == "0" for _ in range(20)), "the scan does not end"
+client.delete("cursor")
+
 in_cluster_mode = redis.RedisCluster("127.0.0.1", int(sys.argv[1]), decode_responses=True, socket_timeout=60)
 assert sorted(in_cluster_mode.scan_iter(count=1000)) == sorted(comb)
 assert in_cluster_mode.dbsize(target_nodes=redis.RedisCluster.PRIMARIES) == len(comb)
