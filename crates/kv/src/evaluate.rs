@@ -8,7 +8,7 @@ use crate::eval::block::Block;
 use crate::eval::context::{Context, Outcome};
 use crate::eval::error::ViewError;
 use crate::eval::evaluation::{Command, Handler};
-use crate::eval::fusion::{FusedArgs, is_fusible};
+use crate::eval::fusion::{FusedArgs, Fusion};
 use crate::eval::need::Need;
 use crate::eval::settings::users;
 use crate::eval::view::{Metered, View};
@@ -38,10 +38,10 @@ pub fn evaluate<V: View + ?Sized>(
 }
 
 /// Evaluates a command together with those in `fused`. If there are any, the reply is an array with the replies of the commands that have
-/// run: all, or the first ones if they take long. Any other reply means that one of the commands fails, and nothing has changed: evaluate
-/// them one by one then.
+/// run: all, or only the first ones. Any other reply means that one of the commands fails, and nothing has changed: evaluate them one by
+/// one then.
 ///
-/// `fused` must be empty unless the command [is fusible](is_fusible), and no keyspace events are published.
+/// `fused` must be empty unless the command has a [`Fusion`], and no keyspace events are published.
 ///
 /// # Errors
 /// As [`evaluate`].
@@ -55,7 +55,7 @@ pub fn evaluate_fused<V: View + ?Sized>(
     view: &V,
     context: Context<'_>,
 ) -> Result<Outcome, ViewError> {
-    debug_assert!(fused.is_empty() || (is_fusible(spec.id) && !context.state.shared.events.is_any()));
+    debug_assert!(fused.is_empty() || (Fusion::of(spec.id, args).is_some() && !context.state.shared.events.is_any()));
     let handler = handler(spec).unwrap_or_else(|| panic!("{} is not for evaluation", spec.full_name));
     if let Some(user) = context.user.filter(|_| spec.group != Group::Scripting)
         && let Some(refusal) = users::refusal(

@@ -68,7 +68,7 @@ pub use eval::discard::{DISCARDED_TRANSACTION, describe_failure, discarded_trans
 pub use eval::error::{CorruptReason, ViewError};
 pub use eval::errors::CHANGES_EXCEED_MEMORY;
 pub use eval::events::{Events, KeyspaceEvent};
-pub use eval::fusion::{FusedArgs, is_fusible};
+pub use eval::fusion::{FusedArgs, Fusion};
 pub use eval::growth::Growth;
 pub use eval::key_sample::KeySample;
 pub use eval::key_use::{KeyHash, USES_TOLD_EVERY_MS, Use, UseRecorder, UseTable};

@@ -38,9 +38,8 @@ pub(crate) fn run(
         return Ok(Outcome::unchanged(spec.arity_error()));
     }
     let mut evaluation = Evaluation::new(view, context.borrowed());
-    evaluation.fused = fused;
     let result = catch_unwind(AssertUnwindSafe(|| {
-        let reply = handler(&mut evaluation, command)?;
+        let reply = evaluation.run_fused(handler, command, fused)?;
         admission::check_documents(&mut evaluation, command)?;
         time_series::forget_removed(&mut evaluation).map(|()| reply)
     }));

@@ -3,7 +3,7 @@
 
 dstore_raft::list_marks! {
     BatchRemembered => "a batch comes again, and is answered from what is remembered",
-    CommandsFused => "several writes of a pipeline to one collection are evaluated together",
+    CommandsFused => "several writes of a pipeline are evaluated together",
     BatchForgotten => "a batch comes again, and its replies were too large to be remembered",
     BatchOvertaken => "a batch comes behind one of its connection that is newer",
     GatewayOvertaken => "a request comes from an earlier life of its gateway",

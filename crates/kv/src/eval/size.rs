@@ -73,10 +73,37 @@ pub struct SizeChange {
 }
 
 impl SizeChange {
-    /// The growth by `changes`, if they write one key whose sub-records keep their generation, and the evaluation has read nearly all
-    /// that they replace. `get` looks up the rest. `meter` must have served only the evaluation that made the changes.
+    /// The growth by `changes`, if the evaluation has read nearly all that they replace; `get` looks up the rest. They must write only
+    /// keys without sub-records, or one key whose sub-records keep their generation. `meter` must have served only their evaluation.
     #[inline]
-    pub fn of_one_key(
+    pub fn of(
+        changes: &[Change],
+        meter: &Meter<'_>,
+        get: impl Fn(&[u8]) -> Result<Option<Bytes>, ViewError>,
+    ) -> Option<SizeChange> {
+        match meter.replaced.heads.get() {
+            1 => SizeChange::of_one_key(changes, meter, get),
+            _ => SizeChange::of_heads(changes, meter),
+        }
+    }
+
+    fn of_heads(changes: &[Change], meter: &Meter<'_>) -> Option<SizeChange> {
+        let replaced_bytes = meter.replaced.bytes(changes.len(), 0)?;
+        let (mut bytes, mut db) = (0, None);
+        for change in changes {
+            let Change::Key { key, record, was } = change else { return None };
+            let is = record.as_deref().map(Head::decode).transpose().ok()?;
+            let has_sub_records = |head: &Option<Head>| head.as_ref().is_some_and(|head| head.generation.is_some());
+            if has_sub_records(was) || has_sub_records(&is) || *db.get_or_insert(key[1]) != key[1] {
+                return None;
+            }
+            bytes += plain_size(key.len(), record.as_ref().map(Bytes::len));
+        }
+        Some(SizeChange { db: db?, bytes: bytes.cast_signed() - replaced_bytes.cast_signed() })
+    }
+
+    #[inline]
+    fn of_one_key(
         changes: &[Change],
         meter: &Meter<'_>,
         get: impl Fn(&[u8]) -> Result<Option<Bytes>, ViewError>,
@@ -87,7 +114,7 @@ impl SizeChange {
             }
             _ => return None,
         };
-        let mut replaced_bytes = meter.replaced.bytes(subs.len())?;
+        let mut replaced_bytes = meter.replaced.bytes(1, subs.len())?;
         let is = record.as_deref().map(Head::decode).transpose().ok()?;
         let sub_records = |head: &Option<Head>| head.as_ref().and_then(|head| Some((head.generation?, head.chunked)));
         let is_plain = match (sub_records(was), sub_records(&is)) {
@@ -171,10 +198,10 @@ impl Replaced {
         }
     }
 
-    /// The size of those that were read, if all are known, and they are one head and so many records of one collection.
+    /// The size of those that were read, if all are known, and they are so many heads, and so many records of one collection.
     #[inline]
-    fn bytes(&self, sub_records: usize) -> Option<u64> {
-        (self.heads.get() == 1 && self.sub_records.get() == sub_records && !self.is_inexact.get())
+    fn bytes(&self, heads: usize, sub_records: usize) -> Option<u64> {
+        (self.heads.get() == heads && self.sub_records.get() == sub_records && !self.is_inexact.get())
             .then(|| self.bytes.get())
     }
 }

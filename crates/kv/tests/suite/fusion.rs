@@ -1,4 +1,4 @@
-//! Fused commands: they answer, and leave their collection, as the same commands do one by one.
+//! Fused commands: they answer, and leave their keys, as the same commands do one by one.
 
 use bytes::Bytes;
 use dstore_resp::Reply;
@@ -90,6 +90,54 @@ fn fused_commands_do_what_they_do_one_by_one() {
         }
         assert!(successes > 200 && (failures > 0 || seed > 1), "{read}: {successes} and {failures}");
     }
+}
+
+/// Commands that are fused across keys. Their keys are often of another type, so many of them fail.
+const OF_ANY_KEY: [Line; 14] = [
+    |key, n| format!("set {key} {n} {}", ["nx", "xx", "get", "px 30", "keepttl", "pxat 1", "px x"][n % 7]),
+    |key, n| format!("set {key} {}", "v".repeat(1 + n * 20)),
+    |key, n| format!("psetex {key} {n} 1"),
+    |key, n| format!("incrby {key} {n}"),
+    |key, n| format!("pexpire {key} {n}"),
+    |key, _| format!("del {key}"),
+    |key, n| format!("hset {key} f{n} {}", "v".repeat(1 + n)),
+    |key, n| format!("hdel {key} f{n}"),
+    |key, n| format!("sadd {key} {}", "m".repeat(1 + n)),
+    |key, n| format!("srem {key} {}", "m".repeat(1 + n)),
+    |key, n| format!("zadd {key} {n} {}", "m".repeat(1 + n)),
+    |key, n| format!("zrem {key} {}", "m".repeat(1 + n)),
+    |key, n| format!("rpush {key} {n}"),
+    |key, _| format!("unlink {key}"),
+];
+
+#[test]
+fn commands_on_different_keys_run_up_to_the_first_that_fails() {
+    let (mut fused, mut alone, mut random) = (Store::new(1_000), Store::new(1_000), Seeded::new(1));
+    let (mut whole, mut cut) = (0, 0);
+    for round in 0..2_000 {
+        let kind = random.choose(OF_ANY_KEY.len());
+        // Mostly, each type has keys of its own.
+        let first = if round % 5 == 0 { random.choose(100) } else { kind / 2 * 16 };
+        let keys = Vec::from_iter((first..first + 2 + random.choose(14)).map(|key| format!("k{key}")));
+        let requests = Vec::from_iter(keys.iter().map(|key| words(&OF_ANY_KEY[kind](key, random.choose(100)))));
+        let expected = Vec::from_iter(requests.iter().map(|args| alone.run(args)));
+        let mut replies = fused.run_fused(&requests).unwrap_or_default();
+        assert_eq!(replies.len(), expected.iter().take_while(|reply| !matches!(reply, Reply::Error(_))).count());
+        whole += usize::from(replies.len() == requests.len());
+        cut += usize::from((1..requests.len()).contains(&replies.len()));
+        replies.extend(requests[replies.len()..].iter().map(|args| fused.run(args)));
+        assert_eq!(replies, expected, "{requests:?}");
+        let [fused, alone] = [&mut fused, &mut alone].map(|store| {
+            let reads = ["type", "pexpiretime", "get", "hlen", "scard", "zcard", "llen"];
+            let lines = keys.iter().flat_map(|key| reads.map(|read| format!("{read} {key}")));
+            let found = Vec::from_iter(lines.map(|line| store.run(&words(&line))));
+            store.now_ms += 10;
+            store.data.check(true);
+            found
+        });
+        assert_eq!(fused, alone, "{requests:?}");
+    }
+    assert!(whole > 300 && cut > 100, "{whole} and {cut}");
 }
 
 #[test]

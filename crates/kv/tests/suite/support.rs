@@ -311,7 +311,7 @@ impl Store {
 
     /// Whether an evaluation knows by how much the data grows. Then that is what a lookup of each changed record gives.
     fn check_growth(&self, changes: &[Change], meter: &Meter<'_>) -> bool {
-        let Some(known) = SizeChange::of_one_key(changes, meter, |key| self.data.get(key)) else { return false };
+        let Some(known) = SizeChange::of(changes, meter, |key| self.data.get(key)) else { return false };
         let records = BTreeMap::from_iter(changes.iter().map(|change| match change {
             Change::Key { key, record, .. } | Change::Sub { key, record } => (key, record),
             Change::Emptied { .. } => panic!("no growth is known for a flush"),

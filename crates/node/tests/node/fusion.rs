@@ -1,8 +1,10 @@
-//! Pipelined writes to one collection, which a leader fuses unless somebody could see the states between them.
+//! Pipelined writes of one kind, which a leader fuses unless somebody could see the states between them.
 
 use dstore_node::SessionId;
 
 use crate::driver::Driver;
+
+const WRONG_TYPE: &str = "-WRONGTYPE Operation against a key holding the wrong kind of value";
 
 fn pipeline(driver: &mut Driver, client: SessionId, lines: &str) -> String {
     lines.split("; ").for_each(|line| driver.request(client, line));
@@ -23,6 +25,8 @@ fn each_command_has_its_own_reply_or_error_and_its_own_key() {
             ":1 | -ERR value is not an integer or out of range | :3 | $1 3",
         ),
         ("ZINCRBY z -0 a; ZINCRBY z 2 a; ZADD z 1 b; ZADD z CH 3 b 1 c", "$2 -0 | $1 2 | :1 | :2"),
+        ("INCR a; INCR b; INCR a; INCR q; INCR c; INCR c; DBSIZE", &format!(":1 | :1 | :2 | {WRONG_TYPE} | :1 | :2 | :8")),
+        ("SET d 1 GET; SET e 2 GET; SET d 3 GET; DEL d; DEL e; DEL d; DBSIZE", "$-1 | $-1 | $1 1 | :1 | :1 | :0 | :8"),
     ] {
         assert_eq!(pipeline(&mut driver, client, lines), replies);
     }
@@ -35,6 +39,24 @@ fn a_blocked_client_is_served_after_the_first_command() {
     assert_eq!(driver.settle(taker, "BLPOP q 0"), "");
     assert_eq!(pipeline(&mut driver, writer, "LPUSH q a; LPUSH q b; LPUSH q c"), ":1 | :1 | :2");
     assert_eq!(driver.replies(taker), "*2 $1 q $1 a");
+}
+
+#[test]
+fn a_blocked_client_is_served_before_the_command_on_the_next_key() {
+    let mut driver = Driver::new();
+    let [mover, writer] = [(); 2].map(|()| driver.connect());
+    assert_eq!(driver.settle(mover, "BLMOVE b c LEFT LEFT 0"), "");
+    assert_eq!(pipeline(&mut driver, writer, "LPUSH a 1; LPUSH b 2; LPUSH c 3"), ":1 | :1 | :2");
+}
+
+#[test]
+fn commands_on_one_collection_share_a_version_and_those_on_different_keys_do_not() {
+    let mut driver = Driver::new();
+    let client = driver.connect();
+    pipeline(&mut driver, client, "SET a 1; SET b 1; RPUSH q 1; RPUSH q 2; RPUSH q 3; SET c 1");
+    let version = |key| driver.settle(client, &format!("KV.VERSION {key}"))[1..].parse::<u64>().unwrap();
+    let versions = ["a", "b", "q", "c"].map(version);
+    assert_eq!(versions.map(|version| version - versions[0]), [0, 1, 2, 3]);
 }
 
 #[test]

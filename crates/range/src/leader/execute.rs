@@ -10,7 +10,7 @@
 //! The client's node may retry a batch, so the results are stored ([`DedupRecord`]) in the same log entry as the writes. A retry gets the
 //! stored results instead of running again. If a batch stops early, the client's node resends the remaining items.
 //!
-//! Consecutive writes to one collection may run as one; see [`fusion`].
+//! Consecutive writes of one kind may run as one; see [`fusion`].
 //!
 //! Requests for keys that cross-range transactions compete for may go to a transaction coordinator instead; see [`forwarded_requests`].
 
@@ -407,7 +407,7 @@ impl Leader {
         self.proposals.note_new_generations(&outcome.changes);
         let takes_growth = self.proposals.sizes().takes_growth(outcome.changes.len());
         let get = |key: &[u8]| self.proposals.view(IoMode::NonBlocking, replica).get(key);
-        let growth = if takes_growth { SizeChange::of_one_key(&outcome.changes, meter, get) } else { None };
+        let growth = if takes_growth { SizeChange::of(&outcome.changes, meter, get) } else { None };
         let Some(has_changed) = self.proposals.append(now, &mut outcome, growth, io, &mut self.concurrency, replica)?
         else {
             return Ok(Attempt::EntryFull);
