@@ -12,10 +12,10 @@ use std::time::{Duration, Instant};
 use anyhow::{bail, ensure};
 use dstore_config::private::without_logins;
 use dstore_config::terminal::printable;
-use dstore_import::{Client, Target};
 use dstore_resp::Reply;
+use dstore_resp_client::{Client, RETRY_INTERVAL, Target, has_error_code};
 
-use crate::connection::{RETRY_INTERVAL, dial, has_error_code};
+use crate::connection::dial;
 use crate::files::lock;
 use crate::location::StoreLocation;
 use crate::point::RestorePoint;

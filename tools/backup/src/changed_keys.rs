@@ -10,15 +10,15 @@ use std::time::Duration;
 
 use anyhow::{Context, anyhow, ensure};
 use bytes::Bytes;
-use dstore_import::export::{ChangeLog, ChangeSink, ClusterChange};
-use dstore_import::{Client, Target};
 use dstore_range::{Entry, TERMS_SKIPPED_ON_RECOVERY};
+use dstore_resp_client::{Client, Target, has_error_code};
 use dstore_storage::layout::library::{self, Table, catalog};
 use dstore_storage::layout::{Generation, collection, key, local};
 use dstore_storage::snapshot::Records;
 use dstore_storage::{RangeId, WriteOp};
+use dstore_transfer::changes::{ChangeLog, ChangeSink, ClusterChange};
 
-use crate::connection::{dial, has_error_code};
+use crate::connection::{dial, error_with_code};
 use crate::log_source::{
     ArchivedLogEnd, LOG_DIVERGED_ERROR_CODE, LOG_GONE_ERROR_CODE, fetch_commit_position, fetch_log_entries,
 };
@@ -145,7 +145,10 @@ impl LogPositions {
             self.read_range(client, (range, goal), &mut BTreeSet::new(), sink)?;
         }
         let has_same_ranges = self.indexes.keys().eq(goals.keys());
-        ensure!(has_same_ranges, "{LOG_GONE_ERROR_CODE} its logs do not lead to the ranges that it has");
+        ensure!(
+            has_same_ranges,
+            error_with_code(LOG_GONE_ERROR_CODE, "its logs do not lead to the ranges that it has")
+        );
         Ok(())
     }
 
@@ -164,7 +167,7 @@ impl LogPositions {
             ensure!(!entries.is_empty(), "it sent no entry of range {range}");
             ensure!(
                 end.term == 0 || term.saturating_sub(end.term) < TERMS_SKIPPED_ON_RECOVERY / 2,
-                "{LOG_DIVERGED_ERROR_CODE} range {range} was recovered"
+                error_with_code(LOG_DIVERGED_ERROR_CODE, format!("range {range} was recovered"))
             );
             for record in decode_entries(&entries)?.take(usize::try_from(goal - end.index).unwrap_or(usize::MAX)) {
                 let (index, entry) = record?;

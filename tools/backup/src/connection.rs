@@ -3,15 +3,13 @@
 use std::time::Duration;
 
 use anyhow::bail;
-use dstore_import::{Client, Target};
 use dstore_resp::Reply;
+use dstore_resp_client::{Client, ErrorReply, Target, is_auth_error};
 
 use crate::error::StoreError;
 
 /// Timeout for connecting to a node, and for each reply.
 const REPLY_TIMEOUT: Duration = Duration::from_secs(20);
-/// The pause before a failed or pending request is repeated.
-pub(crate) const RETRY_INTERVAL: Duration = Duration::from_millis(100);
 /// How long to wait for a node to catch up with the leader's log.
 pub(crate) const NODE_CATCH_UP_TIMEOUT: Duration = Duration::from_secs(10);
 
@@ -21,10 +19,7 @@ pub(crate) const NODE_CATCH_UP_TIMEOUT: Duration = Duration::from_secs(10);
 pub(crate) struct Cancelled;
 
 pub(crate) fn dial(target: &Target, address: &str) -> anyhow::Result<Client> {
-    let mut client = (target.dial)(address, REPLY_TIMEOUT)?;
-    client.log_in(&target.login)?;
-    client.call(&["PING"])?;
-    Ok(client)
+    target.connect_to(address, REPLY_TIMEOUT)
 }
 
 pub(crate) fn parse_u64_reply(reply: &Reply) -> anyhow::Result<u64> {
@@ -47,14 +42,13 @@ pub(crate) fn node_time_ms(client: &mut Client) -> anyhow::Result<u64> {
     }
 }
 
-/// Whether `error` is a node's error reply whose first word is `code`.
-pub(crate) fn has_error_code(error: &anyhow::Error, code: &str) -> bool {
-    error.root_cause().to_string().split(' ').next() == Some(code)
+/// The error that a node would send if it had noticed the same, so that callers handle both alike.
+pub(crate) fn error_with_code(code: &str, why: impl std::fmt::Display) -> ErrorReply {
+    ErrorReply::new(format!("{code} {why}"))
 }
 
 /// Whether an error is permanent: neither a retry nor another node will help.
 pub(crate) fn is_permanent_error(error: &anyhow::Error) -> bool {
-    let text = format!("{error:#}");
-    let refusals = ["WRONGPASS", "NOAUTH", "NOPERM", "ERR AUTH", "ERR unknown command"];
-    error.is::<StoreError>() || error.is::<Cancelled>() || refusals.iter().any(|code| text.contains(code))
+    let is_unknown_command = ErrorReply::of(error).is_some_and(|reply| reply.text().starts_with("ERR unknown command"));
+    error.is::<StoreError>() || error.is::<Cancelled>() || is_auth_error(error) || is_unknown_command
 }

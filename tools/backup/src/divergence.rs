@@ -1,10 +1,10 @@
 //! Checks before a backup is stored that the cluster still has what the place holds of it. Otherwise its disks were set back, and a restore
 //! of the new backup would replay entries of another history.
 
-use dstore_import::Client;
+use dstore_resp_client::{Client, RETRY_INTERVAL, has_error_code};
 use dstore_storage::layout::Stamp;
 
-use crate::connection::{NODE_CATCH_UP_TIMEOUT, RETRY_INTERVAL, has_error_code};
+use crate::connection::NODE_CATCH_UP_TIMEOUT;
 use crate::error::StoreError;
 use crate::log_source::{
     ArchivedLogEnd, LOG_DIVERGED_ERROR_CODE, NotYetApplied, check_log_not_rewritten, fetch_commit_position,

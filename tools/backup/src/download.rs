@@ -4,8 +4,8 @@ use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
 use anyhow::bail;
-use dstore_import::Client;
 use dstore_resp::Reply;
+use dstore_resp_client::{Client, ErrorReply};
 use dstore_storage::RangeId;
 use dstore_storage::snapshot::{Install, spans_in};
 
@@ -56,7 +56,7 @@ impl BackupDownload {
         loop {
             let chunk = match client.read_reply()? {
                 Reply::Bulk(chunk) => chunk,
-                Reply::Error(text) => bail!("{}", String::from_utf8_lossy(&text)),
+                Reply::Error(text) => bail!(ErrorReply::new(text)),
                 _ => bail!("the backup ended too early"),
             };
             // Ask for the next chunk now, so the node reads it as this one is stored.

@@ -18,6 +18,8 @@ mod resumption;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
+use dstore_resp_client::{RETRY_INTERVAL, has_error_code};
+
 use self::level_20::ArchiverState;
 pub(crate) use self::level_20::FirstSplit;
 use self::missing_log::MissingLog;
@@ -26,7 +28,6 @@ use self::points::MultiRangeArchiverState;
 pub(crate) use self::resumption::ArchiveResumePosition;
 use crate::archive::{ArchiveWriter, MultiRangeArchiveWriter, continuation_file};
 use crate::archive_reporter::BackupTask;
-use crate::connection::{RETRY_INTERVAL, has_error_code};
 use crate::error::StoreError;
 use crate::files::lock;
 use crate::follow_ranges::MultiRangeArchiver;

@@ -12,10 +12,11 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use anyhow::{anyhow, ensure};
 use dstore_range::{Entry, TERMS_SKIPPED_ON_RECOVERY};
+use dstore_resp_client::has_error_code;
 use dstore_storage::snapshot::Records;
 
 use crate::archive::{ArchiveWriter, MultiRangeArchiveWriter};
-use crate::connection::has_error_code;
+use crate::connection::error_with_code;
 use crate::error::StoreError;
 use crate::log_source::{ArchivedLogEnd, LOG_DIVERGED_ERROR_CODE, LOG_GONE_ERROR_CODE, LogSource, NotYetApplied};
 use crate::manifest::Manifest;
@@ -229,7 +230,7 @@ impl MultiRangeArchiver {
             // Disaster recovery skips many Raft terms. It may have lost keys, even if the log still matches the archive.
             ensure!(
                 term.saturating_sub(end.term) < TERMS_SKIPPED_ON_RECOVERY / 2,
-                "{LOG_DIVERGED_ERROR_CODE} range {range} was recovered"
+                error_with_code(LOG_DIVERGED_ERROR_CODE, format!("range {range} was recovered"))
             );
             let wanted = usize::try_from(goal - end.index).unwrap_or(usize::MAX);
             for (index, payload) in Records::parse(&entries).map_err(anyhow::Error::msg)?.take(wanted) {

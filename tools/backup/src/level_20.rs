@@ -6,13 +6,11 @@ use std::time::Instant;
 
 use anyhow::bail;
 use bytes::Bytes;
-use dstore_import::Client;
 use dstore_resp::Reply;
+use dstore_resp_client::{Client, RETRY_INTERVAL, has_error_code};
 use dstore_storage::RangeId;
 
-use crate::connection::{
-    NODE_CATCH_UP_TIMEOUT, RETRY_INTERVAL, has_error_code, parse_u64_array_reply, parse_u64_reply,
-};
+use crate::connection::{NODE_CATCH_UP_TIMEOUT, parse_u64_array_reply, parse_u64_reply};
 use crate::download::BackupDownload;
 use crate::log_source::{ArchivedLogEnd, call_backup_subcommand};
 use crate::manifest::{FORMAT_SINGLE_RANGE, RangeBackup};

@@ -8,13 +8,13 @@ use std::time::{Duration, Instant};
 
 use anyhow::{bail, ensure};
 use bytes::Bytes;
-use dstore_import::Client;
 use dstore_range::Entry;
 use dstore_resp::Reply;
+use dstore_resp_client::{Client, ErrorReply, RETRY_INTERVAL, has_error_code};
 use dstore_storage::snapshot::Records;
 
 use crate::archive::ArchiveWriter;
-use crate::connection::{RETRY_INTERVAL, has_error_code, parse_u64_array_reply, parse_u64_reply};
+use crate::connection::{error_with_code, parse_u64_array_reply, parse_u64_reply};
 
 /// The error code of a node whose log no longer has the requested entries.
 pub(crate) const LOG_GONE_ERROR_CODE: &str = "GONE";
@@ -162,9 +162,10 @@ pub(crate) fn check_log_not_rewritten(
             let ms = Entry::decode(&piece.slice_ref(payload))?.last_stamp.ms();
             ensure!(
                 written_ms.contains(&ms),
-                "{LOG_DIVERGED_ERROR_CODE} range {} has another entry {}",
-                end.range,
-                index + 1
+                error_with_code(
+                    LOG_DIVERGED_ERROR_CODE,
+                    format!("range {} has another entry {}", end.range, index + 1)
+                )
             );
             break;
         }
@@ -174,7 +175,5 @@ pub(crate) fn check_log_not_rewritten(
 
 /// Whether the error is a node's reply rather than a transport failure, so that the connection is still usable.
 pub(crate) fn is_error_reply(error: &anyhow::Error) -> bool {
-    let text = error.root_cause().to_string();
-    let has_any_code = text.split_once(' ').is_some_and(|(code, _)| code.bytes().all(|byte| byte.is_ascii_uppercase()));
-    error.is::<NotYetApplied>() || (has_any_code && !error.is::<std::io::Error>())
+    error.is::<NotYetApplied>() || error.is::<ErrorReply>()
 }

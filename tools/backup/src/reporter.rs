@@ -7,10 +7,10 @@ use std::sync::mpsc::{Receiver, TryRecvError, channel};
 use std::time::{Duration, Instant};
 
 use anyhow::{anyhow, ensure};
-use dstore_import::Target;
 use dstore_resp::Reply;
+use dstore_resp_client::{RETRY_INTERVAL, Target, has_error_code};
 
-use crate::connection::{RETRY_INTERVAL, dial, has_error_code, is_permanent_error};
+use crate::connection::{dial, is_permanent_error};
 use crate::gaps::Gaps;
 use crate::log_source::call_backup_subcommand;
 use crate::manifest::Manifest;

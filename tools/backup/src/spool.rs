@@ -12,8 +12,8 @@ use std::time::Duration;
 
 use anyhow::{Context, ensure};
 use bytes::Bytes;
-use dstore_import::{Client, Target};
 use dstore_range::Entry;
+use dstore_resp_client::{Client, Target};
 use dstore_storage::scratch::{BlockAddress, ScratchStorage};
 use dstore_storage::snapshot::Records;
 

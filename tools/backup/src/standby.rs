@@ -9,7 +9,7 @@ use std::sync::{Arc, Mutex, Weak};
 use std::thread;
 use std::time::Duration;
 
-use dstore_import::{Client, Target};
+use dstore_resp_client::{Client, Target};
 
 use crate::connection::dial;
 use crate::files::lock;

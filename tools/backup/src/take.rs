@@ -12,15 +12,13 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, bail, ensure};
 use bytes::Bytes;
-use dstore_import::{Client, Target};
 use dstore_resp::Reply;
+use dstore_resp_client::{Client, RETRY_INTERVAL, Target};
 use dstore_storage::RangeId;
 use dstore_storage::layout::Stamp;
 
 use crate::archive_reporter::{ArchiveReporter, BackupTask};
-use crate::connection::{
-    Cancelled, RETRY_INTERVAL, dial, is_permanent_error, node_time_ms, parse_u64_array_reply, parse_u64_reply,
-};
+use crate::connection::{Cancelled, dial, is_permanent_error, node_time_ms, parse_u64_array_reply, parse_u64_reply};
 use crate::divergence::check_archive_not_diverged;
 use crate::download::BackupDownload;
 use crate::error::StoreError;

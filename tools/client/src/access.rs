@@ -11,7 +11,7 @@ use std::time::Duration;
 use anyhow::{Context, ensure};
 use clap::Args;
 use dstore_config::private::{hide_password, read_secret};
-use dstore_import::{Client, Dial, Endpoint, Login, Target, dial, parse_unix_socket_path};
+use dstore_resp_client::{Client, Dial, Endpoint, Login, Target, dial, has_error_code, parse_unix_socket_path};
 
 use crate::password_file::PasswordFile;
 use crate::tls::{TlsArgs, TlsClient};
@@ -265,7 +265,7 @@ impl Credentials {
 /// Ignores a LOADING error from AUTH, and returns any other error. LOADING means that the node lacks a quorum to
 /// confirm its ACL users; such a node still reports its status.
 pub(crate) fn ignore_loading_error(error: anyhow::Error) -> anyhow::Result<()> {
-    if error.to_string().starts_with("LOADING") { Ok(()) } else { Err(error) }
+    if has_error_code(&error, "LOADING") { Ok(()) } else { Err(error) }
 }
 
 #[cfg(test)]

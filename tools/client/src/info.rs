@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use anyhow::{Context, bail};
 use dstore_node::{PlacementOverview, UpgradeState, UpgradeStatus, parse_placement};
+use dstore_resp_client::has_error_code;
 use serde::Serialize;
 
 use crate::access::{Credentials, ignore_loading_error};
@@ -167,7 +168,7 @@ impl NodeInfo {
                 }
                 Ok(info)
             }
-            Err(error) if error.to_string().starts_with("NOAUTH") => {
+            Err(error) if has_error_code(&error, "NOAUTH") => {
                 bail!("wants a password: give --password-file FILE")
             }
             Err(error) => Err(error),

@@ -6,8 +6,8 @@ use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, anyhow, bail};
-use dstore_import::{Client, Target};
 use dstore_resp::Reply;
+use dstore_resp_client::{Client, RETRY_INTERVAL, Target};
 
 use crate::access::ignore_loading_error;
 use crate::info::NodeInfo;
@@ -17,7 +17,6 @@ use crate::info::NodeInfo;
 const REPLY_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long a tool keeps retrying a command if the nodes are unreachable or have no leader. An election takes about a second.
 pub const RETRY_TIMEOUT: Duration = Duration::from_secs(15);
-const RETRY_INTERVAL: Duration = Duration::from_millis(100);
 
 /// A connection to one node of a cluster, which fails over to the next node.
 pub struct ClusterConnection {

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use anyhow::anyhow;
 use dstore_config::private::reread_password;
-use dstore_import::{Client, Login};
+use dstore_resp_client::{Client, Login, has_error_code};
 
 /// How long a tool waits after a node has rejected its password. The tool slows down because a node delays all logins from an address that
 /// sends many wrong passwords.
@@ -49,7 +49,7 @@ impl PasswordFile {
                     *self.lock_cached_password() = CachedPassword { password, was_accepted: true };
                     return Ok(());
                 }
-                Err(error) if error.to_string().starts_with("WRONGPASS") => refusal = error,
+                Err(error) if has_error_code(&error, "WRONGPASS") => refusal = error,
                 Err(error) => return Err(error),
             }
         }

@@ -15,7 +15,7 @@ use clap::Args;
 use dstore_config::private::read_key;
 use dstore_config::tls::files::{certificates, private_key, read, roots};
 use dstore_config::tls::provider::provider;
-use dstore_import::Stream;
+use dstore_resp_client::Stream;
 use rustls::pki_types::ServerName;
 use rustls::{ClientConfig, ClientConnection, RootCertStore, StreamOwned};
 

@@ -16,19 +16,20 @@ use std::time::Instant;
 
 use anyhow::{Context, bail, ensure};
 use dstore_resp::Reply;
-use dstore_transfer::command::{Command, Key, parse_number};
-use dstore_transfer::reply::{parse_string, unexpected_reply_error};
+use dstore_resp_client::reply::{parse_number, parse_string, unexpected_reply_error};
+use dstore_resp_client::{
+    Client, Connection, ErrorReply, FIRST_CONNECT_TIMEOUT, RETRY_INTERVAL, RETRY_TIMEOUT, Target,
+    is_permanent_error_reply,
+};
+use dstore_transfer::command::{Command, Key};
+use dstore_transfer::scan::KeyspaceScan;
 
-use crate::client::Client;
-use crate::connection::{Connection, KeyspaceScan};
+use crate::databases::KnownTargetDatabases;
 use crate::definitions::{is_no_op_error, is_search_definition};
 use crate::options::{ExistingDataPolicy, Options};
 use crate::overwrites::OverwriteDetector;
 use crate::presence::RunningImportMarker;
 use crate::report::ImportReport;
-use crate::target::{
-    FIRST_CONNECT_TIMEOUT, KnownTargetDatabases, RETRY_INTERVAL, RETRY_TIMEOUT, Target, is_permanent_error_reply,
-};
 
 /// The key in database 0 that stores the import's progress. The key is deleted when the import ends.
 pub const CHECKPOINT_KEY: &str = "dstore:import";
@@ -440,7 +441,7 @@ fn try_checkpointed_transaction(
     let (mut invalid, mut refusal) = (Vec::new(), None);
     for position in &positions {
         match (client.read_reply()?, position) {
-            (Reply::Error(text), _) if !is_permanent_error_reply(&text) => bail!("{}", shown(&text)),
+            (Reply::Error(text), _) if !is_permanent_error_reply(&text) => bail!(ErrorReply::new(text)),
             (Reply::Error(text), Some(at)) if !text.starts_with(b"ERR the transaction is too large") => {
                 invalid.push((*at, shown(&text)));
             }

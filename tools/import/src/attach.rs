@@ -14,11 +14,11 @@ use std::io::Read;
 
 use anyhow::{Context, bail, ensure};
 use dstore_resp::HASH_SLOTS;
+use dstore_resp_client::info_field;
 use dstore_transfer::command::Key;
 
 use crate::applier::TransactionApplier;
 use crate::checkpoint::{Checkpoint, ReplicationCursor, check_not_cut_over};
-use crate::connection::info_field;
 use crate::deadlines::{ExpiryPostponer, PostponedExpiryKinds};
 use crate::follow::ReplicationFollower;
 use crate::moves::SlotMigrations;

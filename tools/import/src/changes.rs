@@ -3,7 +3,8 @@
 use anyhow::{Context, bail};
 use bytes::{Buf, Bytes, BytesMut};
 use dstore_resp::{Decoded, LINE_BYTES_MAX, Limits, ProtocolError, RequestDecoder};
-use dstore_transfer::command::{Command, format_key_name, parse_number};
+use dstore_resp_client::reply::parse_number;
+use dstore_transfer::command::{Command, format_key_name};
 
 /// A source transaction is split into several when its buffered commands reach this size.
 const TRANSACTION_BYTES_MAX: usize = 8 << 20;

@@ -1,40 +1,30 @@
 //! [`KeyComparer`]: reads keys from the source and from the cluster, and says how they differ.
 //!
-//! The source and the cluster encode values differently, so values are decoded as they arrive, and their digests are compared. The two
-//! sides are read at different times: a key or field that has expired by the end of both reads counts as absent on both.
+//! It sends each read to the primary that has the key. [`dstore_transfer::compare`] decodes and compares the values.
 
 use std::fs::File;
-use std::io::{Seek, Write};
-use std::ops::Range;
 
-use anyhow::Context;
 use bytes::Bytes;
-use dstore_rdb::{ArrayReader, Element, Event, FileReader, Kind, RdbError, VectorSetReader};
+use dstore_rdb::Kind;
 use dstore_resp::Reply;
+use dstore_resp_client::reply::unexpected_reply_error;
+use dstore_resp_client::{Connection, Target, cluster_time_ms, is_redirect, local_time_ms, source_time_ms};
 use dstore_transfer::command::Key;
-use dstore_transfer::digest::Digest;
-use dstore_transfer::module_value;
-use dstore_transfer::pages::PageReader;
-use dstore_transfer::reply::{parse_integer, parse_strings, unexpected_reply_error};
-use dstore_transfer::types::array::ArrayDecoder;
-use dstore_transfer::types::vector_set::VectorSetDecoder;
+use dstore_transfer::compare::{
+    FetchedValue, KeyDigest, download_dumps, mark_incomplete_vector_dumps, read_cluster_digests, read_key_digests,
+    read_next_integer_reply,
+};
 
 use crate::applier::CHECKPOINT_KEY;
-use crate::client::Client;
-use crate::connection::{Connection, is_redirect};
 use crate::deadlines::{original_deadline_ms, to_storable_deadline};
-use crate::preflight::{cluster_time_ms, local_time_ms, source_time_ms};
-use crate::primaries::{KeyReadBatch, Primaries};
+use crate::primaries::Primaries;
 use crate::source::SourceServer;
-use crate::target::Target;
 
 /// Two expiry times that are computed from PTTL count as equal if they differ by at most this much.
 const TTL_TOLERANCE_MS: u64 = 2_000;
 /// The maximum number of elements in a vector set that the comparison reads from the cluster with DUMP. It reads larger sets in pages,
 /// because DUMP would have to build an HNSW graph.
 const DUMPED_VECTOR_SET_LEN_MAX: u64 = 64;
-const UNSAVED_VECTOR_ATTRS_MESSAGE: &str =
-    "the source does not save its attributes: add an element with SETATTR and without CAS there";
 
 /// Connections to the source and to the target cluster.
 pub(crate) struct KeyComparer {
@@ -59,28 +49,6 @@ pub(crate) struct KeyComparisonResult {
     pub(crate) differences: Vec<KeyDifference>,
     /// The keys that are vector sets at the source.
     pub(crate) vector_sets: Vec<Key>,
-}
-
-/// A value that was downloaded from the source into a scratch file.
-pub(crate) struct FetchedValue {
-    /// Where the value's DUMP payload is in the scratch file. Empty if the source does not have the key.
-    pub(crate) span: Range<u64>,
-    pub(crate) deadline_ms: Option<i64>,
-}
-
-/// A key's expiry time from PEXPIRETIME or PTTL, or a redirection to another node.
-enum ExpiryReply {
-    Read(Option<i64>),
-    Redirected,
-}
-
-/// The digest and expiry time of a key, as read from one server.
-pub(crate) struct KeyDigest {
-    digest: Digest,
-    deadline_ms: Option<i64>,
-    /// The server's error reply, if DUMP failed for this key.
-    refusal: Option<Reply>,
-    has_unsaved_attributes: bool,
 }
 
 impl std::fmt::Display for KeyDifference {
@@ -159,27 +127,11 @@ impl KeyComparer {
         &mut self,
         database: u64,
         names: &[Bytes],
-        mut file: &File,
+        file: &File,
     ) -> anyhow::Result<Vec<FetchedValue>> {
         let is_exact = self.has_exact_deadlines;
-        self.source.read_keys_with_redirects(database, names, |client, lookup| {
-            let deadlines = request_expiries_and_dumps(client, lookup, is_exact)?;
-            let fetch = |deadline: ExpiryReply| {
-                let start = file.stream_position()?;
-                lookup.skip_asking_reply(client)?;
-                let other = client.read_reply_in_chunks(&mut |piece| Ok(file.write_all(piece)?))?;
-                let span = start..file.stream_position()?;
-                match (other, deadline) {
-                    (Some(other), _) if is_redirect(&other) => Ok(None),
-                    (None | Some(Reply::Null), ExpiryReply::Redirected) => Ok(None),
-                    (None | Some(Reply::Null), ExpiryReply::Read(deadline_ms)) => {
-                        Ok(Some(FetchedValue { span, deadline_ms }))
-                    }
-                    (Some(other), _) => Err(unexpected_reply_error(&other)),
-                }
-            };
-            deadlines.into_iter().map(fetch).collect()
-        })
+        self.source
+            .read_keys_with_redirects(database, names, |client, lookup| download_dumps(client, lookup, is_exact, file))
     }
 
     /// The source's reply to TS.INFO for a key. None if the key is gone, or has got another type.
@@ -199,334 +151,5 @@ impl KeyComparer {
             lookup.queue_for_each_key(client, "EXISTS");
             lookup.names.iter().map(|_| Ok(read_next_integer_reply(client, lookup)?.map(|count| count > 0))).collect()
         })
-    }
-}
-
-/// Reads the digests and expiry times of `keys` from the target cluster. Each key comes with a flag that says whether to try DUMP. If the
-/// flag is false or DUMP fails, this function reads the value page by page.
-pub(crate) fn read_cluster_digests(
-    cluster: &mut Connection,
-    database: u64,
-    keys: &[(Bytes, bool)],
-    (now_ms, deadline): (i64, fn(i64) -> i64),
-    string_bytes_max: usize,
-) -> anyhow::Result<Vec<KeyDigest>> {
-    let dumped = Vec::from_iter(keys.iter().filter(|(_, is_dumped)| *is_dumped).map(|(name, _)| name.clone()));
-    let lookup = KeyReadBatch { names: &dumped, is_asking: false };
-    let mut dumps = cluster
-        .run_with_retries(database, |client| {
-            read_key_digests(client, lookup, true, (now_ms, deadline), string_bytes_max)
-        })?
-        .into_iter();
-    let mut ours = Vec::new();
-    for (name, is_dumped) in keys {
-        let key = Key { database, name: name.clone() };
-        let mut pages = PageReader::new(cluster, &key);
-        let mut seen = if *is_dumped {
-            dumps.next().flatten().context("the cluster has redirected a key")?
-        } else {
-            let ms = parse_integer(&pages.run_unpaged_command(&key.build_command("PEXPIRETIME", &[]))?)?;
-            KeyDigest::new(Digest::new(now_ms, deadline), (ms >= 0).then(|| deadline(ms)))
-        };
-        if !is_dumped || seen.refusal.is_some() {
-            pages.add_value_to_digest(&mut seen.digest)?;
-        }
-        ours.push(seen);
-    }
-    Ok(ours)
-}
-
-impl KeyDigest {
-    pub(crate) fn new(digest: Digest, deadline_ms: Option<i64>) -> KeyDigest {
-        KeyDigest { digest, deadline_ms, refusal: None, has_unsaved_attributes: false }
-    }
-
-    fn kind_if_unexpired_at(&self, time_ms: i64) -> Option<Kind> {
-        self.digest.kind_if_unexpired_at(time_ms).filter(|_| self.deadline_ms.is_none_or(|ms| ms > time_ms))
-    }
-
-    /// Describes how a key in the target cluster (`ours`) differs from the same key in the source (`self`), as of `time_ms`. Returns `None`
-    /// if they are equal.
-    pub(crate) fn describe_difference(
-        &self,
-        ours: &KeyDigest,
-        time_ms: i64,
-        tolerance_ms: u64,
-    ) -> Option<&'static str> {
-        let has_same_deadline = match (self.deadline_ms, ours.deadline_ms) {
-            (Some(theirs), Some(ours)) => theirs.abs_diff(ours) <= tolerance_ms,
-            (theirs, ours) => theirs == ours,
-        };
-        match (self.kind_if_unexpired_at(time_ms), ours.kind_if_unexpired_at(time_ms)) {
-            (None, None) => None,
-            (Some(_), _) if self.has_unsaved_attributes => Some(UNSAVED_VECTOR_ATTRS_MESSAGE),
-            (Some(Kind::Module), _) => Some("the cluster has no values of its type"),
-            (Some(_), None) => Some("missing in the cluster"),
-            (None, Some(_)) => Some("only in the cluster"),
-            (one, other)
-                if one != other || self.digest.content_hashes_at(time_ms) != ours.digest.content_hashes_at(time_ms) =>
-            {
-                Some("another value")
-            }
-            _ => (!has_same_deadline).then_some("another time of expiry"),
-        }
-    }
-}
-
-/// Chooses the RDB version with which to decode a DUMP payload, from the payload's type byte. A streaming decoder cannot use the real
-/// version, which comes only at the end of the payload.
-pub(crate) fn rdb_version_for_type(type_number: u8) -> u16 {
-    // Only Valkey (RDB version 80) writes type 22, a hash with field expiry.
-    if type_number == 22 { 80 } else { 14 }
-}
-
-/// Pipelines the requests for the expiry times and DUMP payloads of keys, and returns the expiry times. The caller must then read the DUMP
-/// replies.
-fn request_expiries_and_dumps(
-    client: &mut Client,
-    lookup: KeyReadBatch<'_>,
-    is_exact: bool,
-) -> anyhow::Result<Vec<ExpiryReply>> {
-    let (command, from_ms) = if is_exact { ("PEXPIRETIME", 0) } else { ("PTTL", source_time_ms(client)?) };
-    lookup.queue_for_each_key(client, command);
-    lookup.queue_for_each_key(client, "DUMP");
-    let deadline = |ms: i64| ExpiryReply::Read((ms >= 0).then(|| ms.saturating_add(from_ms)));
-    lookup
-        .names
-        .iter()
-        .map(|_| Ok(read_next_integer_reply(client, lookup)?.map_or(ExpiryReply::Redirected, deadline)))
-        .collect()
-}
-
-/// Reads the integer reply for the next key. Returns `None` if the server answers with a MOVED or ASK redirection.
-fn read_next_integer_reply(client: &mut Client, lookup: KeyReadBatch<'_>) -> anyhow::Result<Option<i64>> {
-    lookup.skip_asking_reply(client)?;
-    let reply = client.read_reply()?;
-    if is_redirect(&reply) { Ok(None) } else { parse_integer(&reply).map(Some) }
-}
-
-/// Reads the digests and expiry times of keys from one server. None for each key that is redirected.
-fn read_key_digests(
-    client: &mut Client,
-    lookup: KeyReadBatch<'_>,
-    is_exact: bool,
-    (now_ms, deadline): (i64, fn(i64) -> i64),
-    string_bytes_max: usize,
-) -> anyhow::Result<Vec<Option<KeyDigest>>> {
-    let mut seen = Vec::new();
-    for answer in request_expiries_and_dumps(client, lookup, is_exact)? {
-        lookup.skip_asking_reply(client)?;
-        let (mut digest, mut reader, mut is_over) = (Digest::new(now_ms, deadline), None, false);
-        let other = client.read_reply_in_chunks(&mut |piece| {
-            is_over = is_over || add_dump_chunk_to_digest(&mut digest, &mut reader, piece, string_bytes_max)?;
-            Ok(())
-        })?;
-        if other.is_none() && !is_over {
-            return Err(RdbError::Cut.into());
-        }
-        seen.push(match answer {
-            ExpiryReply::Read(deadline_ms) if !other.as_ref().is_some_and(is_redirect) => Some(KeyDigest {
-                digest,
-                deadline_ms: deadline_ms.map(deadline),
-                refusal: other.filter(|reply| *reply != Reply::Null),
-                has_unsaved_attributes: false,
-            }),
-            _ => None,
-        });
-    }
-    Ok(seen)
-}
-
-/// Marks the vector sets whose DUMP payload lacks their attributes, so that the import neither copies these sets nor reports them as equal.
-/// Redis 8.8 fails to count the attributes that `VADD ... CAS` adds, and DUMP omits all attributes when that count is zero.
-fn mark_incomplete_vector_dumps(
-    client: &mut Client,
-    lookup: KeyReadBatch<'_>,
-    seen: &mut [Option<KeyDigest>],
-) -> anyhow::Result<()> {
-    let mut asked = Vec::new();
-    for (name, seen) in lookup.names.iter().zip(seen) {
-        if let Some(seen) = seen
-            && let Some(element) = seen.digest.sample_vector_if_no_attributes()
-        {
-            if lookup.is_asking {
-                client.queue_command(&["ASKING"]);
-            }
-            client.queue_command(&[
-                b"VSIM",
-                &name[..],
-                b"ELE",
-                element,
-                b"FILTER",
-                b"1",
-                b"COUNT",
-                b"1",
-                b"TRUTH",
-                b"WITHATTRIBS",
-            ]);
-            asked.push(seen);
-        }
-    }
-    for seen in asked {
-        lookup.skip_asking_reply(client)?;
-        // Ignore an error reply. Either the key has changed and will be compared again, or the ACL user may not run VSIM.
-        if matches!(parse_strings(&client.read_reply()?).as_deref(), Ok([_, attributes]) if !attributes.is_empty()) {
-            seen.has_unsaved_attributes = true;
-            seen.digest.set_unreadable();
-        }
-    }
-    Ok(())
-}
-
-/// The decoder state of a partly received DUMP payload.
-struct DumpPayloadDecoder {
-    reader: FileReader,
-    /// Decodes the elements of a vector set. `None` if the DUMP payload holds another type.
-    vectors: Option<VectorSetDecoder>,
-    /// The same for an array.
-    array: Option<ArrayDecoder>,
-}
-
-/// Decodes the next piece of a DUMP payload, and adds its contents to `digest`. Returns true if the digest needs no further pieces.
-fn add_dump_chunk_to_digest(
-    digest: &mut Digest,
-    reading: &mut Option<DumpPayloadDecoder>,
-    piece: &[u8],
-    string_bytes_max: usize,
-) -> Result<bool, RdbError> {
-    let DumpPayloadDecoder { reader, vectors, array } = match reading {
-        Some(reading) => {
-            reading.reader.feed(piece);
-            reading
-        }
-        None => match FileReader::of_value(rdb_version_for_type(piece[0]), piece, string_bytes_max) {
-            Ok(mut new) => {
-                new.value_bytes().push(piece[0]);
-                let array = ArrayReader::recognizes(piece).then(|| ArrayDecoder::new(string_bytes_max));
-                reading.insert(DumpPayloadDecoder { reader: new, vectors: None, array })
-            }
-            Err(_) => {
-                digest.set_unreadable();
-                return Ok(true);
-            }
-        },
-    };
-    let is_over = loop {
-        match reader.next()? {
-            Some(Event::Element(Element::Module(_))) => break true,
-            Some(Event::Element(element)) => digest.add(element),
-            Some(_) => return Ok(true),
-            None => break false,
-        }
-    };
-    let kept = reader.value_bytes();
-    if let Some(array) = array {
-        array.feed::<RdbError>(&std::mem::take(kept), &mut |item| {
-            digest.add_module_value_part(item);
-            Ok(())
-        })?;
-    } else if vectors.is_some() || VectorSetReader::recognizes(kept) {
-        let elements = vectors.get_or_insert_with(|| VectorSetDecoder::new(string_bytes_max));
-        elements.feed(kept);
-        if digest.add_vectors(elements).is_err() {
-            digest.set_unreadable();
-            return Ok(true);
-        }
-    } else if is_over {
-        match module_value::decode(kept, string_bytes_max)? {
-            Some(value) => value.digest(digest),
-            None => digest.set_unreadable(),
-        }
-    } else if !module_value::starts_supported_module_value(kept, string_bytes_max) {
-        // Drop the bytes: only module values need them. The zero keeps the next chunk from looking like a module value's start.
-        *kept = vec![0];
-    }
-    Ok(is_over)
-}
-
-#[cfg(test)]
-mod tests {
-    use dstore_rdb::{
-        ModuleName, ModuleWriter, VectorEncoding, VectorSetElement, VectorSetHeader, VectorSetWriter, dump_json,
-        dump_string,
-    };
-
-    use super::*;
-
-    fn digest(payload: &[u8], piece_bytes: usize) -> (Option<Kind>, (u64, u64)) {
-        let (mut digest, mut reader) = (Digest::new(0, |ms| ms), None);
-        assert!(
-            payload
-                .chunks(piece_bytes)
-                .any(|piece| add_dump_chunk_to_digest(&mut digest, &mut reader, piece, 100).unwrap())
-        );
-        (digest.kind_if_unexpired_at(0), digest.content_hashes_at(0))
-    }
-
-    #[test]
-    fn suggestions_are_compared_in_any_order() {
-        let of = |entries: [(&str, f64, &str); 2]| {
-            let mut writer = ModuleWriter::new(ModuleName::SUGGESTIONS, 1);
-            writer.integer(2);
-            for (text, score, payload) in entries {
-                writer.string(text.as_bytes());
-                writer.double(score);
-                writer.string(payload.as_bytes());
-            }
-            digest(&[vec![7], writer.finish()].concat(), 3)
-        };
-        let other = ("b\0", 1.0, "\0");
-        let expected = of([("a\0", 1.0, "p\0"), other]);
-        assert_eq!(of([other, ("a\0", 1.0, "p?")]), expected);
-        assert_ne!(of([("a\0", 2.0, "p\0"), other]), expected);
-        assert_ne!(of([("a\0", 1.0, "q\0"), other]), expected);
-    }
-
-    #[test]
-    fn every_part_of_a_vector_set_is_compared_except_the_order() {
-        type Change = fn(&mut VectorSetHeader, &mut [VectorSetElement]);
-        let of = |piece_bytes, change: Change| {
-            let mut header = VectorSetHeader {
-                dim: 1,
-                encoding: VectorEncoding::Bytes,
-                links: 16,
-                projection: Some((2, vec![0; 8])),
-            };
-            let mut elements = ["a", "b"].map(|name| VectorSetElement {
-                name: name.into(),
-                attributes: Vec::new(),
-                vector: vec![1],
-                norm: 1.0,
-                range: 1.0,
-            });
-            change(&mut header, &mut elements);
-            digest(&VectorSetWriter::unlinked(&header, &elements), piece_bytes)
-        };
-        let whole = of(1000, |_, _| {});
-        assert!((1..20).all(|piece_bytes| of(piece_bytes, |_, elements| elements.reverse()) == whole));
-        let changes: [Change; 6] = [
-            |header, _| header.projection = Some((2, vec![1; 8])),
-            |_, elements| elements[1].name.push(0),
-            |_, elements| elements[1].attributes.push(0),
-            |_, elements| elements[1].vector[0] = 2,
-            |_, elements| elements[1].norm = 2.0,
-            |_, elements| elements[1].range = 2.0,
-        ];
-        assert!(changes.into_iter().all(|change| of(3, change) != whole));
-        assert_eq!(of(3, |_, elements| elements[1].vector.clear()).0, Some(Kind::Module));
-    }
-
-    #[test]
-    fn documents_are_compared_by_their_text_however_it_arrives() {
-        let mut payload = dump_json(b"[1,2]");
-        let whole = digest(&payload, 100);
-        assert!((1..20).all(|piece_bytes| digest(&payload, piece_bytes) == whole));
-        assert_ne!(digest(&dump_json(b"[2,1]"), 100), whole);
-        assert_ne!(digest(&dump_string(b"[1,2]"), 100), whole);
-        let mut binary = dump_json(b"\x82\x01\x02");
-        binary[9] = 4;
-        assert_eq!(digest(&binary, 3), whole);
-        payload[9] = 4;
-        assert_eq!(digest(&payload, 3).0, Some(Kind::Module));
     }
 }

@@ -5,9 +5,8 @@ use std::io::{self, ErrorKind};
 use std::time::Instant;
 
 use anyhow::{bail, ensure};
+use dstore_resp_client::{ConnectionClosed, info_field};
 
-use crate::client::CONNECTION_CLOSED_ERROR;
-use crate::connection::info_field;
 use crate::follow::{POLL_INTERVAL, ReplicationFollower};
 use crate::layout::{ClusterNodesReply, SlotMap};
 use crate::options::Options;
@@ -148,6 +147,6 @@ fn is_server_stopped_error(error: &anyhow::Error) -> bool {
     match error.root_cause().downcast_ref::<io::Error>() {
         Some(error) => matches!(error.kind(), ErrorKind::ConnectionRefused | ErrorKind::ConnectionReset),
         // A closed connection counts too: a proxy closes it when its server is down.
-        None => error.root_cause().to_string() == CONNECTION_CLOSED_ERROR,
+        None => error.is::<ConnectionClosed>(),
     }
 }

@@ -3,17 +3,16 @@
 
 use anyhow::ensure;
 use bytes::Bytes;
+use dstore_resp_client::reply::{parse_array, parse_integer, parse_string};
+use dstore_resp_client::{Client, Connection, Target};
 use dstore_transfer::command::Key;
 use dstore_transfer::pages::PageReader;
-use dstore_transfer::reply::{parse_array, parse_integer, parse_string};
+use dstore_transfer::scan::KeyspaceScan;
 use dstore_transfer::types::hash::field_expiry_command;
 
 use crate::applier::TransactionApplier;
-use crate::client::Client;
-use crate::connection::{Connection, KeyspaceScan};
 use crate::deadlines::{PostponedExpiryKinds, original_deadline_ms};
 use crate::progress::{ImportOperator, ImportPhase};
-use crate::target::Target;
 
 /// Scans the target cluster, and puts back the real expiry times that the import had shifted into the far future. Running it twice is
 /// harmless.

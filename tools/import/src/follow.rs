@@ -5,11 +5,11 @@ use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
 use anyhow::{anyhow, ensure};
+use dstore_resp_client::FailedSide;
 use dstore_transfer::command::{Command, Key};
 
 use crate::applier::{CHECKPOINT_KEY, TRANSACTION_TARGET_BYTES, TransactionApplier};
 use crate::checkpoint::Checkpoint;
-use crate::connection::FailedSide;
 use crate::deadlines::ExpiryPostponer;
 use crate::definitions;
 use crate::moves::{add_replace_option, fails_if_repeated};

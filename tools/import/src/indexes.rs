@@ -10,16 +10,15 @@ use anyhow::Context;
 use bytes::Bytes;
 use dstore_rdb::{ModuleName, ModuleParts};
 use dstore_resp::Reply;
+use dstore_resp_client::reply::{parse_array, parse_string, parse_strings};
+use dstore_resp_client::{Connection, RETRY_TIMEOUT};
 use dstore_search::{commands_from_ft_info, commands_from_rdb};
 use dstore_transfer::command::{Command, format_key_name};
-use dstore_transfer::reply::{parse_array, parse_string, parse_strings};
 
 use crate::applier::TransactionApplier;
-use crate::connection::Connection;
 use crate::definitions;
 use crate::progress::CappedListing;
 use crate::source::SourceServer;
-use crate::target::RETRY_TIMEOUT;
 
 /// Search indexes that an RDB stores in an unknown encoding.
 pub(crate) struct UndecodableSearchIndexes {
@@ -124,7 +123,7 @@ impl UndecodableSearchIndexes {
         server: &SourceServer,
         applier: &mut TransactionApplier,
     ) -> anyhow::Result<()> {
-        let (mut source, report) = (Connection::to_source(server, RETRY_TIMEOUT), applier.report().clone());
+        let (mut source, report) = (server.connection(RETRY_TIMEOUT), applier.report().clone());
         report.print_message_once(
             "warning: search indexes are copied as FT.INFO shows them, so a TEMPORARY index becomes permanent, and a vector field may \
              lose tuning such as EF_RUNTIME",

@@ -10,8 +10,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeInclusive;
 
-use anyhow::Context;
 use dstore_resp::HASH_SLOTS;
+use dstore_resp_client::Unusable;
 
 use crate::slots::parse_range;
 
@@ -48,11 +48,11 @@ pub(crate) struct SlotMap {
 
 impl ClusterNodesReply {
     pub(crate) fn parse(text: &str) -> anyhow::Result<ClusterNodesReply> {
-        const MALFORMED_REPLY_ERROR: &str = "ERR CLUSTER NODES was answered in an unknown form";
+        let malformed = || Unusable::new("CLUSTER NODES was answered in an unknown form");
         let lines: Option<Vec<ClusterNodesLine>> =
             text.lines().filter(|line| !line.trim().is_empty()).map(ClusterNodesLine::parse).collect();
-        let lines = lines.context(MALFORMED_REPLY_ERROR)?;
-        let id = lines.iter().find(|line| line.is_own).context(MALFORMED_REPLY_ERROR)?.id.clone();
+        let lines = lines.ok_or_else(malformed)?;
+        let id = lines.iter().find(|line| line.is_own).ok_or_else(malformed)?.id.clone();
         Ok(ClusterNodesReply { id, lines })
     }
 }

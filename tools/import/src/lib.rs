@@ -17,16 +17,15 @@
 //! | `snapshot`, `value`, `load` | keys of the RDB: small ones restored as they are, large collections piece by piece |
 //! | `changes`, `translate`, `follow` | commands after the RDB |
 //! | `indexes`, `definitions` | search indexes in the RDB and in commands |
-//! | [`dstore_transfer`] | read, write and digest one value; one file for each type |
+//! | [`dstore_transfer`] | read, write, stage and compare values; one file for each type |
 //! | `moves`, `slots` | the slots of a Redis Cluster whose keys need a comparison because they have moved |
 //! | `applier`, `checkpoint`, `presence` | execute each transaction exactly once, despite failures; allow one import at a time |
 //! | `deadlines`, `expiry` | postpone expiry times (*deadlines*), so that only the source expires keys; restore them at the end |
 //! | `unverified`, `verify`, `compare` | compare both sides while the source changes, and repair what differs |
-//! | [`undo`] | the writer of `dstore undo`, which shares the import's code for connections, large values and digests |
 //! | [`export`] | the opposite direction, from a cluster into a running server; it shares the comparison and the write pause too |
 //! | `counts` | the keys and changes that were read, but not loaded |
 //! | `overwrites`, `missing` | the cluster's own keys: count those that are overwritten; add only what it lacks |
-//! | `conditional`, `staging` | conditional writes; build a large value under a temporary name |
+//! | `databases` | add the databases that the cluster lacks |
 //! | `write_pause`, `preflight` | pause writes at the source; find out whether that is safe |
 //!
 //! Start with [`import`].
@@ -35,21 +34,17 @@ mod applier;
 mod attach;
 mod changes;
 mod checkpoint;
-mod client;
 mod compare;
-mod conditional;
-mod connection;
 mod counts;
 mod cutover;
+mod databases;
 mod deadlines;
 mod definitions;
-mod endpoint;
 mod expiry;
 pub mod export;
 mod files;
 mod follow;
 mod indexes;
-mod key_set;
 mod layout;
 mod live;
 mod load;
@@ -68,10 +63,7 @@ mod slots;
 mod snapshot;
 mod source;
 mod spool;
-mod staging;
-mod target;
 mod translate;
-pub mod undo;
 mod unverified;
 mod upstream;
 mod value;
@@ -82,10 +74,9 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
 
 use anyhow::anyhow;
+use dstore_resp_client::{FIRST_CONNECT_TIMEOUT, Target};
 
 pub use self::applier::CHECKPOINT_KEY;
-pub use self::client::{Client, Dial, Login, Stream, dial, parse_unix_socket_path};
-pub use self::endpoint::Endpoint;
 pub use self::missing::IMPORT_TEMPORARY_KEY_PREFIX;
 pub use self::options::{ExistingDataPolicy, Options, Source};
 pub use self::progress::{
@@ -93,12 +84,10 @@ pub use self::progress::{
     ReplicationProgress,
 };
 pub use self::source::SourceServer;
-pub use self::target::Target;
 
 use self::applier::TransactionApplier;
 use self::deadlines::{ExpiryPostponer, PostponedExpiryKinds};
 use self::report::ImportReport;
-use self::target::FIRST_CONNECT_TIMEOUT;
 
 /// Imports a file, or follows a server until the operator has moved the applications to the cluster.
 ///

@@ -20,27 +20,24 @@ use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
 use anyhow::{bail, ensure};
+use dstore_resp_client::{FailedSide, RETRY_TIMEOUT, is_permanent_error};
 use dstore_transfer::command::Command;
+use dstore_transfer::key_set::SpillingKeySet;
 
 use crate::applier::TransactionApplier;
-use crate::attach;
 use crate::checkpoint::Checkpoint;
 use crate::compare::KeyComparer;
-use crate::connection::{FailedSide, is_permanent_error};
 use crate::cutover::await_cutover;
 use crate::deadlines::{ExpiryPostponer, PostponedExpiryKinds};
 use crate::expiry::{ExpiryRestorer, restore_postponed_expiries};
 use crate::follow::{POLL_INTERVAL, ReplicationFollower};
-use crate::indexes;
-use crate::key_set::SpillingKeySet;
 use crate::options::Options;
-use crate::preflight;
 use crate::progress::{CappedListing, DoubtKind, ImportOperator, ImportPhase, ImportSummary};
 use crate::report::ImportReport;
 use crate::source::SourceServer;
-use crate::target::RETRY_TIMEOUT;
 use crate::verify::KeyVerificationRound;
 use crate::write_pause::{WritePause, pause_server_writes};
+use crate::{attach, indexes, preflight};
 
 /// With at most this many unverified keys left, the final comparison is short enough to run while writes are paused.
 const CUTOVER_UNVERIFIED_KEYS_MAX: u64 = 200;

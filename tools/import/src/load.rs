@@ -10,15 +10,16 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, anyhow};
 use bytes::Bytes;
 use dstore_resp::Reply;
-use dstore_transfer::command::{Command, Key, parse_number};
+use dstore_resp_client::reply::parse_number;
+use dstore_resp_client::{
+    Client, Connection, ErrorReply, RETRY_INTERVAL, RETRY_TIMEOUT, Target, cluster_time_ms, is_permanent_error_reply,
+};
+use dstore_transfer::command::{Command, Key};
 
-use crate::client::Client;
-use crate::connection::Connection;
 use crate::counts::SkipReason;
+use crate::databases::KnownTargetDatabases;
 use crate::deadlines::original_deadline_ms;
-use crate::preflight::cluster_time_ms;
 use crate::report::ImportReport;
-use crate::target::{KnownTargetDatabases, RETRY_INTERVAL, RETRY_TIMEOUT, Target, is_permanent_error_reply};
 
 /// The limits on the number and the total size of the commands that a connection sends in one pipeline.
 const PIPELINE_COMMANDS_MAX: usize = 128;
@@ -206,7 +207,7 @@ impl KeyLoadWorker {
         for command in batch {
             if command.database != self.database {
                 if let Reply::Error(text) = self.client.read_reply()? {
-                    return Err(anyhow!("{}", String::from_utf8_lossy(&text)));
+                    return Err(ErrorReply::new(text).into());
                 }
                 self.database = command.database;
             }
@@ -214,7 +215,7 @@ impl KeyLoadWorker {
                 Reply::Error(text) if is_permanent_error_reply(&text) || text.starts_with(BUSYKEY_ERROR_PREFIX) => {
                     errors.push(Some(text))
                 }
-                Reply::Error(text) => return Err(anyhow!("{}", String::from_utf8_lossy(&text))),
+                Reply::Error(text) => return Err(ErrorReply::new(text).into()),
                 _ => errors.push(None),
             }
         }

@@ -9,19 +9,17 @@ use std::path::Path;
 use anyhow::bail;
 use bytes::Bytes;
 use dstore_rdb::FileReader;
+use dstore_resp_client::reply::parse_integer;
+use dstore_resp_client::{Connection, Target, cluster_time_ms};
 use dstore_transfer::command::{Command, Key, format_key_name};
 use dstore_transfer::command_file::CommandFile;
+use dstore_transfer::conditional::ConditionalWriteOutcome;
 use dstore_transfer::pieces::CommandSink;
-use dstore_transfer::reply::parse_integer;
+use dstore_transfer::staging::{RenameDestination, StagedWrite};
 
 use crate::applier::TransactionApplier;
-use crate::conditional::ConditionalWriteOutcome;
-use crate::connection::Connection;
 use crate::counts::SkipReason;
 use crate::load::QUEUED_COMMAND_BYTES_MAX;
-use crate::preflight::cluster_time_ms;
-use crate::staging::{RenameDestination, StagedWrite};
-use crate::target::Target;
 use crate::value::{LargeValueSink, PendingRdbValue, RdbFeeder};
 
 /// The names of the temporary keys of an import begin with this.

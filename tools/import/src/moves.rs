@@ -11,7 +11,8 @@
 use std::time::{Duration, Instant};
 
 use dstore_resp::{HASH_SLOTS, hash_slot};
-use dstore_transfer::command::{Command, equals_any_ignore_case, parse_number};
+use dstore_resp_client::reply::parse_number;
+use dstore_transfer::command::{Command, equals_any_ignore_case};
 
 use crate::slots::Slots;
 

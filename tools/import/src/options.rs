@@ -2,8 +2,9 @@
 
 use std::path::PathBuf;
 
+use dstore_resp_client::Target;
+
 use crate::source::SourceServer;
-use crate::target::Target;
 
 /// The server or file that an import reads.
 #[derive(Clone)]

@@ -12,12 +12,11 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use anyhow::Context as _;
 use dstore_resp::Reply;
+use dstore_resp_client::reply::parse_integer;
+use dstore_resp_client::{Connection, is_permanent_error_reply};
 use dstore_transfer::command::{Command, Key};
-use dstore_transfer::reply::parse_integer;
 
-use crate::connection::Connection;
 use crate::definitions::is_search_definition;
-use crate::target::is_permanent_error_reply;
 
 /// The number of hashes in each bucket of [`WrittenKeys`]. The next constant is the number of buckets in the first hash table.
 const HASHES_PER_BUCKET: usize = 64;

@@ -1,15 +1,14 @@
 //! Preflight checks of the source and the cluster: replication roles, clocks, permissions, users and functions.
 
-use std::time::SystemTime;
-
 use anyhow::{Context, ensure};
 use dstore_resp::{DATABASES, DatabaseCount};
-use dstore_transfer::command::{Command, format_key_name, parse_number};
-use dstore_transfer::reply::{find_named_field, parse_array, parse_integer, parse_string, parse_strings};
+use dstore_resp_client::reply::{
+    find_named_field, parse_array, parse_integer, parse_number, parse_string, parse_strings,
+};
+use dstore_resp_client::{Connection, cluster_time_ms, info_field, source_time_ms};
+use dstore_transfer::command::{Command, format_key_name};
 
 use crate::applier::CHECKPOINT_KEY;
-use crate::client::Client;
-use crate::connection::{Connection, info_field};
 use crate::options::Options;
 use crate::progress::DoubtKind;
 use crate::report::ImportReport;
@@ -73,26 +72,6 @@ pub(crate) fn cluster_clock_ahead_warning(
         )
     };
     Ok((lead_ms > CLUSTER_CLOCK_AHEAD_MS_MAX).then(message))
-}
-
-pub(crate) fn local_time_ms() -> i64 {
-    SystemTime::UNIX_EPOCH.elapsed().map_or(0, |time| time.as_millis() as i64)
-}
-
-/// Returns the source's time in Unix milliseconds. Uses INFO, because TIME would need an extra permission. Falls back to the local clock if
-/// INFO does not report the time, as before Redis 6.2.
-pub(crate) fn source_time_ms(client: &mut Client) -> anyhow::Result<i64> {
-    let micros = info_field(&client.call_text(&["INFO", "server"])?, "server_time_usec")
-        .and_then(|time| time.parse::<i64>().ok());
-    Ok(micros.map_or_else(local_time_ms, |micros| micros / 1000))
-}
-
-pub(crate) fn cluster_time_ms(client: &mut Client) -> anyhow::Result<i64> {
-    let time = parse_strings(&client.call(&["TIME"])?)?;
-    let part = |at: usize| {
-        time.get(at).and_then(|text| parse_number::<i64>(text)).context("ERR TIME was answered in an unknown form")
-    };
-    Ok(part(0)? * 1000 + part(1)? / 1000)
 }
 
 /// Checks that the source permits the commands needed to compare its keys with the cluster's. Returns the name of the first denied command,

@@ -8,10 +8,8 @@
 use std::time::{Duration, Instant};
 
 use anyhow::ensure;
-use dstore_transfer::reply::{find_named_field, parse_integer};
-
-use crate::client::Client;
-use crate::target::{RETRY_INTERVAL, Target};
+use dstore_resp_client::reply::{find_named_field, parse_integer};
+use dstore_resp_client::{Client, RETRY_INTERVAL, Target};
 
 const IMPORT_PRESENCE_CHANNEL: &str = "dstore:import";
 /// How long a new import waits for another import's Pub/Sub subscription to disappear, since the nodes need time to notice that an import

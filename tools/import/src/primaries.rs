@@ -7,16 +7,14 @@ use std::time::Duration;
 use anyhow::{Context, anyhow, ensure};
 use bytes::Bytes;
 use dstore_resp::{HASH_SLOTS, hash_slot};
+use dstore_resp_client::{Client, Connection, FailedSide, RETRY_INTERVAL, RETRY_TIMEOUT, info_field};
 use dstore_transfer::command::format_key_name;
-use dstore_transfer::reply::parse_string;
+use dstore_transfer::compare::KeyReadBatch;
 
-use crate::client::Client;
-use crate::connection::{Connection, FailedSide, info_field};
 use crate::layout::{ClusterNodesReply, SlotMap};
 use crate::preflight::fetch_replication_offset;
 use crate::slots::Slots;
 use crate::source::SourceServer;
-use crate::target::{RETRY_INTERVAL, RETRY_TIMEOUT};
 
 /// How long the import retries a failing Redis Cluster primary before it looks for the primary's replacement.
 const PRIMARY_RETRY_TIMEOUT: Duration = Duration::from_secs(2);
@@ -40,14 +38,6 @@ pub(crate) struct Primary {
     pub(crate) connection: Connection,
 }
 
-/// A batch of keys to read from one source server.
-#[derive(Clone, Copy)]
-pub(crate) struct KeyReadBatch<'a> {
-    pub(crate) names: &'a [Bytes],
-    /// Whether the keys' slots are still migrating to this server. It then serves only a command that follows ASKING.
-    pub(crate) is_asking: bool,
-}
-
 /// The primary to read a key from, and whether the read needs ASKING.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 struct KeyReadRoute {
@@ -55,29 +45,9 @@ struct KeyReadRoute {
     is_asking: bool,
 }
 
-impl KeyReadBatch<'_> {
-    /// Queues a command for each key.
-    pub(crate) fn queue_for_each_key(&self, client: &mut Client, command: &str) {
-        for name in self.names {
-            if self.is_asking {
-                client.queue_command(&["ASKING"]);
-            }
-            client.queue_command(&[command.as_bytes(), name]);
-        }
-    }
-
-    /// Consumes the reply to ASKING, if one precedes the reply for the next key.
-    pub(crate) fn skip_asking_reply(&self, client: &mut Client) -> anyhow::Result<()> {
-        if self.is_asking {
-            parse_string(&client.read_reply()?)?;
-        }
-        Ok(())
-    }
-}
-
 impl Primary {
     fn new(id: &str, server: &SourceServer, patience: Duration) -> Primary {
-        Primary { id: id.to_owned(), server: server.clone(), connection: Connection::to_source(server, patience) }
+        Primary { id: id.to_owned(), server: server.clone(), connection: server.connection(patience) }
     }
 
     pub(crate) fn fetch_cluster_nodes(&mut self) -> anyhow::Result<ClusterNodesReply> {

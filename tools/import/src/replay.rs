@@ -4,11 +4,11 @@ use std::io::Read;
 use std::path::Path;
 
 use anyhow::{Context, ensure};
+use dstore_resp_client::Connection;
 
 use crate::applier::TransactionApplier;
 use crate::changes::ChangeDecoder;
 use crate::checkpoint::check_not_cut_over;
-use crate::connection::Connection;
 use crate::deadlines::{ExpiryPostponer, PostponedExpiryKinds};
 use crate::expiry::restore_postponed_expiries;
 use crate::files::{InputFile, missing_aof_manifest_path, open_input_files};

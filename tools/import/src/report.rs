@@ -7,9 +7,9 @@ use std::time::{Duration, Instant};
 use anyhow::ensure;
 use bytes::Bytes;
 use dstore_resp::CommandSpec;
+use dstore_resp_client::Connection;
 use dstore_transfer::command::{Command, Key, format_key_name};
 
-use crate::connection::Connection;
 use crate::counts::{ImportCounters, SkipReason};
 use crate::overwrites::{ExistenceByKey, OverwriteDetector};
 use crate::progress::{CappedListing, Doubt, DoubtKind, ImportEventObserver, ImportSummary};

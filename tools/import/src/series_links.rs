@@ -3,8 +3,8 @@
 use anyhow::Context;
 use dstore_rdb::{Aggregator, CompactionRule, PartialAggregate, TimeSeriesValue};
 use dstore_resp::Reply;
+use dstore_resp_client::reply::{find_named_field, parse_array, parse_integer, parse_string, unexpected_reply_error};
 use dstore_transfer::command::{Command, Key};
-use dstore_transfer::reply::{find_named_field, parse_array, parse_integer, parse_string, unexpected_reply_error};
 
 /// Adds the links in a reply to TS.INFO to the DUMP payload of a series. Also returns the command that gives the rules their open buckets
 /// after the series is restored.

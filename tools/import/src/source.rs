@@ -30,9 +30,8 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, bail};
 use dstore_resp::encode_request;
+use dstore_resp_client::{Client, Connection, Dial, Endpoint, Login, Stream};
 
-use crate::client::{Client, Dial, Login, Stream};
-use crate::endpoint::Endpoint;
 use crate::spool::{SpoolReader, SpoolWriter, create_spool};
 
 /// Maximum time for connecting and for a reply.
@@ -107,6 +106,12 @@ impl SourceServer {
         client.set_reply_bytes_max(REPLY_BYTES_MAX);
         client.log_in(&self.login).with_context(context)?;
         Ok(client)
+    }
+
+    /// A connection that retries a failing command for the time `patience`, and at least once.
+    pub(crate) fn connection(&self, patience: Duration) -> Connection {
+        let server = self.clone();
+        Connection::to_source(move || server.connect(), patience)
     }
 }
 

@@ -4,7 +4,8 @@
 use bytes::Bytes;
 use dstore_rdb::{VectorSetReader, seal_payload};
 use dstore_resp::{CommandFlags, Group, resolve};
-use dstore_transfer::command::{Command, equals_any_ignore_case, parse_number};
+use dstore_resp_client::reply::parse_number;
+use dstore_transfer::command::{Command, equals_any_ignore_case};
 
 use crate::applier::TransactionApplier;
 use crate::deadlines::ExpiryPostponer;

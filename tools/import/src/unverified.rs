@@ -5,8 +5,8 @@ use std::io;
 use std::path::Path;
 
 use dstore_transfer::command::Key;
+use dstore_transfer::key_set::SpillingKeySet;
 
-use crate::key_set::SpillingKeySet;
 use crate::moves::SlotMigrations;
 
 /// The keys that the import must still compare between the source and the cluster. Before the cutover begins, the set collects only keys

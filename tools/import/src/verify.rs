@@ -23,13 +23,14 @@ use bytes::Bytes;
 use dstore_rdb::{FileReader, Kind, TimeSeriesValue};
 use dstore_resp::hash_slot;
 use dstore_transfer::command::{Command, Key};
+use dstore_transfer::compare::{FetchedValue, rdb_version_for_type};
+use dstore_transfer::key_set::{KEYS_PER_READ_BATCH, SpillingKeySet};
+use dstore_transfer::scan::KeyspaceScan;
 
 use crate::applier::CHECKPOINT_KEY;
-use crate::compare::{FetchedValue, KeyComparer, KeyComparisonResult, KeyDifference, rdb_version_for_type};
-use crate::connection::KeyspaceScan;
+use crate::compare::{KeyComparer, KeyComparisonResult, KeyDifference};
 use crate::deadlines::ExpiryPostponer;
 use crate::follow::ReplicationFollower;
-use crate::key_set::{KEYS_PER_READ_BATCH, SpillingKeySet};
 use crate::moves::SlotMigrations;
 use crate::progress::{CappedListing, DoubtKind, ImportOperator, ImportPhase};
 use crate::series_links::add_links;

@@ -6,8 +6,8 @@ use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
 use anyhow::anyhow;
+use dstore_resp_client::Connection;
 
-use crate::connection::Connection;
 use crate::primaries::Primaries;
 
 /// The duration of one `CLIENT PAUSE`. The import keeps renewing the pause before it ends. If the import dies, the source accepts writes
@@ -27,7 +27,7 @@ pub(crate) struct WritePause {
 
 impl WritePause {
     pub(crate) fn begin(source: &mut Primaries) -> anyhow::Result<WritePause> {
-        let servers = source.members().iter().map(|member| Connection::to_source(&member.server, Duration::ZERO));
+        let servers = source.members().iter().map(|member| member.server.connection(Duration::ZERO));
         WritePause::begin_on(servers.collect())
     }
 

@@ -10,8 +10,8 @@ use dstore_client::access::ConnectArgs;
 use dstore_client::link::ClusterConnection;
 use dstore_config::shell;
 use dstore_config::terminal::printable;
-use dstore_import::Target;
 use dstore_resp::Reply;
+use dstore_resp_client::Target;
 use dstore_storage::layout::Stamp;
 
 use crate::key_file::{KeyFileArg, place_arguments};

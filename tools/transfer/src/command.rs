@@ -5,6 +5,7 @@ use std::fmt;
 
 use bytes::Bytes;
 use dstore_resp::{ARG_OVERHEAD_BYTES, CommandSpec, KeyFlags};
+use dstore_resp_client::reply::parse_number;
 
 /// Error messages truncate a key name to this many bytes.
 const SHOWN_NAME_BYTES_MAX: usize = 100;
@@ -97,11 +98,6 @@ pub fn format_key_name(name: &[u8]) -> String {
 /// Whether `arg` is one of the words, ignoring case.
 pub fn equals_any_ignore_case(arg: &[u8], words: &[&str]) -> bool {
     words.iter().any(|word| arg.eq_ignore_ascii_case(word.as_bytes()))
-}
-
-/// Parses a number from an argument or a reply.
-pub fn parse_number<T: std::str::FromStr>(text: &[u8]) -> Option<T> {
-    str::from_utf8(text).ok()?.parse().ok()
 }
 
 #[cfg(test)]

@@ -7,9 +7,9 @@ use std::sync::mpsc::{Receiver, RecvTimeoutError, channel};
 use std::time::Duration;
 
 use dstore_driver::{InternalMail, Mail};
-use dstore_import::{Client, Login, Stream, Target};
 use dstore_net::Mailbox;
 use dstore_resp::{Decoded, Limits, ProtocolVersion, Reply, RequestDecoder, encode};
+use dstore_resp_client::{Client, Login, Stream, Target};
 
 /// The address of this node in the messages of the backup code.
 const ADDRESS: &str = "itself";

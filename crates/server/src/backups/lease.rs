@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use anyhow::{Context, bail};
 use dstore_client::info::{Member, NodeInfo};
-use dstore_import::{Client, Target};
 use dstore_resp::Reply;
+use dstore_resp_client::{Client, Target};
 
 /// A reply that takes longer is of little use, since the lease lasts ten seconds.
 const REPLY_TIMEOUT: Duration = Duration::from_secs(5);

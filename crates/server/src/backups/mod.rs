@@ -27,8 +27,8 @@ use dstore_backup::{BackupKey, Store, StoreLocation};
 use dstore_config::identity::node_text;
 use dstore_config::{BackupConfig, Config};
 use dstore_driver::{InternalMail, Mail};
-use dstore_import::Target;
 use dstore_net::Mailbox;
+use dstore_resp_client::Target;
 use dstore_rpc::Identity;
 
 pub(crate) use self::connection::own_node;

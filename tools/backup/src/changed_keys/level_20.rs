@@ -1,11 +1,10 @@
 //! Reads the changed keys from the log of an unsplit cluster. This file goes with level 20.
 
 use anyhow::{Context, bail, ensure};
-use dstore_import::Client;
-use dstore_import::export::ChangeSink;
+use dstore_resp_client::{Client, has_error_code};
+use dstore_transfer::changes::ChangeSink;
 
 use super::{LogPositions, NODE_LAG_TIMEOUT, decode_entries};
-use crate::connection::has_error_code;
 use crate::level_20::{SHARDED_ERROR_CODE, begin_snapshot, check_no_recovery_since_term, fetch_range_start_keys};
 use crate::log_source::fetch_log_entries;
 

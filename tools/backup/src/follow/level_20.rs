@@ -5,15 +5,15 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, bail, ensure};
-use dstore_import::Client;
 use dstore_range::{Entry, METADATA_RANGE, TERMS_SKIPPED_ON_RECOVERY};
+use dstore_resp_client::{Client, has_error_code};
 use dstore_storage::layout::{Stamp, tag};
 use dstore_storage::snapshot::Records;
 
 use super::points::MultiRangeArchiverState;
 use super::{ArchiverControl, ArchiverOutcome, IDLE_HEARTBEAT_INTERVAL_MS, LOG_POLL_INTERVAL};
 use crate::archive::ArchiveWriter;
-use crate::connection::{NODE_CATCH_UP_TIMEOUT, has_error_code, node_time_ms};
+use crate::connection::{NODE_CATCH_UP_TIMEOUT, error_with_code, node_time_ms};
 use crate::error::StoreError;
 use crate::files::StorageBackend;
 use crate::level_20::{SHARDED_ERROR_CODE, check_no_recovery_since_term};
@@ -209,7 +209,7 @@ impl SingleRangeArchiver {
             }
             match checked {
                 Err(error) if error.is::<NotYetApplied>() || has_error_code(&error, "ERR") => {
-                    bail!("{LOG_GONE_ERROR_CODE} its log is shorter than the archive")
+                    bail!(error_with_code(LOG_GONE_ERROR_CODE, "its log is shorter than the archive"))
                 }
                 checked => checked?,
             }
@@ -246,7 +246,7 @@ impl SingleRangeArchiver {
         ensure!(!piece.is_empty(), "it sent no entry");
         ensure!(
             term / TERMS_SKIPPED_ON_RECOVERY == self.term / TERMS_SKIPPED_ON_RECOVERY,
-            "{LOG_DIVERGED_ERROR_CODE} the range was recovered"
+            error_with_code(LOG_DIVERGED_ERROR_CODE, "the range was recovered")
         );
         let mut earlier = Vec::new();
         for (index, payload) in Records::parse(&piece).map_err(anyhow::Error::msg)? {
@@ -324,7 +324,7 @@ impl BackupSession<'_> {
                             let is_split = log
                                 .append_entries_from_any_node(client)
                                 .map_err(|error| if has_error_code(&error, "ERR") { gone } else { error })?;
-                            ensure!(!is_split, "{SHARDED_ERROR_CODE} the range was split");
+                            ensure!(!is_split, error_with_code(SHARDED_ERROR_CODE, "the range was split"));
                             continue;
                         }
                         fetched => fetched?.1,

@@ -7,11 +7,11 @@
 use std::time::{Duration, Instant};
 
 use anyhow::{bail, ensure};
-use dstore_import::Client;
+use dstore_resp_client::Client;
 
 use super::{ArchiverControl, IDLE_HEARTBEAT_INTERVAL_MS, LOG_POLL_INTERVAL, WrongCluster};
 use crate::archive::ArchiveWriter;
-use crate::connection::{NODE_CATCH_UP_TIMEOUT, is_permanent_error, node_time_ms};
+use crate::connection::{NODE_CATCH_UP_TIMEOUT, error_with_code, is_permanent_error, node_time_ms};
 use crate::follow_ranges::MultiRangeArchiver;
 use crate::log_source::{
     ArchivedLogEnd, LOG_DIVERGED_ERROR_CODE, LOG_GONE_ERROR_CODE, NodeLogSource, NotYetApplied,
@@ -87,7 +87,10 @@ impl MultiRangeArchiverState {
                 Duration::ZERO,
             ) {
                 Err(error) if error.is::<NotYetApplied>() && tip.index < index => {
-                    bail!("{LOG_DIVERGED_ERROR_CODE} range {range} is shorter than its archive")
+                    bail!(error_with_code(
+                        LOG_DIVERGED_ERROR_CODE,
+                        format!("range {range} is shorter than its archive")
+                    ))
                 }
                 checked => checked?,
             }
@@ -225,7 +228,7 @@ impl BackupSession<'_> {
         let Some(lag) = lag else { return Ok(false) };
         ensure!(
             !points.has_fallback || !lag.has_truncated_or_diverged_log(),
-            "{LOG_GONE_ERROR_CODE} the log of a range does not continue the archive"
+            error_with_code(LOG_GONE_ERROR_CODE, "the log of a range does not continue the archive")
         );
         let (has_lag_changed, is_first) =
             (points.logs.have_lagging_ranges_changed(&lag), points.logs.progress_of_lagging_ranges().is_none());

@@ -5,10 +5,11 @@
 
 use std::sync::atomic::AtomicBool;
 
+use dstore_resp_client::RETRY_INTERVAL;
+
 use super::points::MultiRangeArchiverState;
 use super::{ArchiverControl, ArchiverOutcome, ArchiverState, CatchUpState, run_archiver_from_state};
 use crate::archive::ArchiveWriter;
-use crate::connection::RETRY_INTERVAL;
 use crate::follow_ranges::MultiRangeArchiver;
 use crate::gaps::Gaps;
 use crate::location::StoreLocation;

@@ -11,9 +11,9 @@ use anyhow::{Context, anyhow, bail};
 use dstore_client::link::{ClusterConnection, RETRY_TIMEOUT};
 use dstore_client::placement::abbreviate_node_ids;
 use dstore_config::terminal::{aligned, printable};
-use dstore_import::Target;
 use dstore_node::{MERGE_DECLINED, RangeState};
 use dstore_resp::Reply;
+use dstore_resp_client::Target;
 use indicatif::{HumanBytes, HumanCount};
 use serde::Serialize;
 

@@ -17,7 +17,7 @@ use anyhow::{Context, bail};
 use dstore_client::access::{Credentials, dialer};
 use dstore_client::status::ClusterStatus;
 use dstore_config::terminal::{aligned, say};
-use dstore_import::{Login, Target};
+use dstore_resp_client::{Login, Target};
 use signal_hook::consts::{SIGINT, SIGTERM};
 use signal_hook::iterator::Signals;
 

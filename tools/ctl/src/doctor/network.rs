@@ -14,8 +14,8 @@ use dstore_client::access::Credentials;
 use dstore_client::info::NodeInfo;
 use dstore_config::data_dir::DataDir;
 use dstore_config::{Config, PeerAddress, ports, socket_file};
-use dstore_import::Login;
 use dstore_resp::Reply;
+use dstore_resp_client::Login;
 
 use super::CheckResult;
 

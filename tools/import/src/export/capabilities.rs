@@ -10,12 +10,13 @@ use dstore_rdb::{
     Dialect, Element, Kind, Packing, REDIS_FIELD_DEADLINE_MS_MAX, Shape, ValueWriter, VectorSetReader,
     downgrade_for_redis_7_0, has_field_deadlines, rewrite_hash, seal_payload, without_stream_extras,
 };
-use dstore_transfer::command::{Command, parse_number};
+use dstore_resp_client::reply::parse_number;
+use dstore_resp_client::{Connection, info_field};
+use dstore_transfer::command::Command;
 use dstore_transfer::pieces::CommandSink;
 
 use super::series::{newer_series_feature, probe_nan_support};
 use super::writes::try_write;
-use crate::connection::{Connection, info_field};
 
 /// The key in the commands that test the target. None of them creates it.
 const PROBE_KEY: &str = "dstore:export:probe";

@@ -9,53 +9,16 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, bail};
-use bytes::Bytes;
 use dstore_resp::DATABASES;
+use dstore_resp_client::{FIRST_CONNECT_TIMEOUT, RETRY_INTERVAL, RETRY_TIMEOUT, has_error_code};
+use dstore_transfer::changes::{ChangeLog, ClusterChange};
 use dstore_transfer::command::Key;
+use dstore_transfer::key_set::SpillingKeySet;
 
-use crate::key_set::SpillingKeySet;
 use crate::progress::CappedListing;
-use crate::target::{FIRST_CONNECT_TIMEOUT, RETRY_INTERVAL, RETRY_TIMEOUT};
 
 /// The pause between two reads of the logs. With several ranges, each read makes writers wait for a round trip.
 const READ_INTERVAL: Duration = Duration::from_millis(250);
-
-/// Something that a log says has changed.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub enum ClusterChange {
-    /// A key was written or removed.
-    Key {
-        /// The key's database.
-        database: u64,
-        /// The key's name.
-        name: Bytes,
-    },
-    /// A database was emptied.
-    Flush {
-        /// Its number.
-        database: u64,
-    },
-    /// A function library, a search index, an alias or a dictionary has changed.
-    Definitions,
-    /// Anything may have changed, because a part of the logs is lost.
-    Unknown {
-        /// The cause, for the operator.
-        why: &'static str,
-    },
-}
-
-/// A callback that receives changes.
-pub type ChangeSink<'a> = dyn FnMut(ClusterChange) + 'a;
-
-/// The logs of a cluster. This is a trait because their reader is in a crate that depends on this one.
-pub trait ChangeLog: Send {
-    /// Passes on each change that was acknowledged before this call, and after the first call that succeeded. A change is passed on once.
-    ///
-    /// # Errors
-    ///
-    /// A node has failed. The next call continues through another one.
-    fn read_changes(&mut self, sink: &mut ChangeSink<'_>) -> anyhow::Result<()>;
-}
 
 /// Changes that are not copied yet.
 pub(super) struct Changes {
@@ -159,7 +122,7 @@ impl Shared {
         let until = Instant::now() + patience;
         loop {
             match self.read_log() {
-                Err(error) if Instant::now() < until && !error.root_cause().to_string().starts_with("NOPERM") => {
+                Err(error) if Instant::now() < until && !has_error_code(&error, "NOPERM") => {
                     std::thread::sleep(RETRY_INTERVAL);
                 }
                 read => return read,

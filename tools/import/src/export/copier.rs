@@ -11,14 +11,20 @@ use std::time::{Duration, Instant};
 
 use anyhow::{bail, ensure};
 use bytes::Bytes;
-use dstore_rdb::{ArrayReader, Element, Event, FileReader, TimeSeriesValue};
+use dstore_rdb::{ArrayReader, Element, Event, FileReader, RdbError, TimeSeriesValue};
 use dstore_resp::Reply;
+use dstore_resp_client::reply::{parse_integer, parse_string, unexpected_reply_error};
+use dstore_resp_client::{
+    Connection, cluster_time_ms, has_error_code, is_permanent_error, local_time_ms, source_time_ms,
+};
 use dstore_transfer::command::{Command, Key};
+use dstore_transfer::compare::{rdb_version_for_type, read_cluster_digests};
+use dstore_transfer::conditional::ConditionalWriteOutcome;
 use dstore_transfer::module_value;
 use dstore_transfer::old_value::STRING_BYTES_MAX;
 use dstore_transfer::pages::{CopyDestination, PageReader, PageSource};
 use dstore_transfer::pieces::{CommandBuilder, CommandSink};
-use dstore_transfer::reply::{parse_integer, parse_string, unexpected_reply_error};
+use dstore_transfer::staging::{ANY_VERSION, RenameDestination, StagedWrite};
 use dstore_transfer::types::array::{ArrayCommands, ArrayDecoder};
 use dstore_transfer::types::sketch::is_filter;
 use dstore_transfer::types::string::emit_append_commands;
@@ -27,12 +33,7 @@ use tempfile::{SpooledTempFile, spooled_tempfile_in};
 
 use super::capabilities::{TIME_SERIES_TYPE, TargetCapabilities, Unsupported, VECTOR_SET_TYPE};
 use super::writes::{as_failure_of_target, send_writes};
-use crate::compare::{rdb_version_for_type, read_cluster_digests};
-use crate::conditional::ConditionalWriteOutcome;
-use crate::connection::{Connection, is_permanent_error};
-use crate::preflight::{cluster_time_ms, local_time_ms, source_time_ms};
 use crate::snapshot::READ_CHUNK_BYTES;
-use crate::staging::{ANY_VERSION, RenameDestination, StagedWrite};
 
 /// The names under which large values are built in the target begin with this.
 pub(super) const TEMPORARY_KEY_PREFIX: &str = "dstore:export:";
@@ -299,7 +300,7 @@ impl KeyCopier {
         }
         match self.compare_values(database, names, &types) {
             // A large key has been deleted or replaced between two of its pages.
-            Err(error) if is_permanent_error(&error) && !error.root_cause().to_string().starts_with("NOPERM") => {
+            Err(error) if is_about_value(&error) && !has_error_code(&error, "NOPERM") => {
                 Ok(names.iter().map(|name| (name.clone(), format!("cannot be compared: {error:#}"))).collect())
             }
             compared => compared,
@@ -335,12 +336,17 @@ impl KeyCopier {
     }
 }
 
+/// Whether an error is about one value, and not about a side.
+fn is_about_value(error: &anyhow::Error) -> bool {
+    is_permanent_error(error) || error.is::<RdbError>()
+}
+
 /// Turns an error that concerns only one large value into [`Unsupported`]. The usual cause is a key that is replaced while its pages are read.
 fn classify_error(error: anyhow::Error) -> anyhow::Error {
     let text = error.root_cause().to_string();
     match text.find("OOM ").and_then(|at| as_failure_of_target(&text[at..])) {
         Some(failure) => failure,
-        None if is_permanent_error(&error) || text.starts_with("NOGROUP ") => Unsupported(text).into(),
+        None if is_about_value(&error) || has_error_code(&error, "NOGROUP") => Unsupported(text).into(),
         None => error,
     }
 }

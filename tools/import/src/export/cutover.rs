@@ -6,13 +6,13 @@
 use std::time::{Duration, Instant};
 
 use anyhow::{bail, ensure};
+use dstore_resp_client::Connection;
 
 use super::changes::Changes;
 use super::mirror::{Mirror, PAUSE_SETTLE_TIME};
 use super::options::ExportOptions;
 use super::preflight::target_clock_ahead_warning;
 use super::progress::{ExportPhase, LiveExportSummary};
-use crate::connection::Connection;
 use crate::follow::POLL_INTERVAL;
 use crate::write_pause::{PAUSE_DURATION, WritePause, pause_server_writes, resume_server_writes};
 

@@ -3,12 +3,12 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
+use dstore_resp_client::Connection;
+use dstore_resp_client::reply::{find_named_field, parse_array, parse_string};
 use dstore_transfer::command::{Command, format_key_name};
-use dstore_transfer::reply::{find_named_field, parse_array, parse_string};
 
 use super::copier::KeyCopier;
 use super::writes::try_write;
-use crate::connection::Connection;
 
 /// Copies the libraries that differ. Returns a line for each that the target does not have as the cluster has it.
 pub(super) fn copy_libraries(

@@ -8,7 +8,10 @@ use std::time::{Duration, Instant};
 
 use anyhow::{bail, ensure};
 use bytes::Bytes;
+use dstore_resp_client::{RETRY_TIMEOUT, cluster_time_ms, info_field};
 use dstore_transfer::command::{Command, Key};
+use dstore_transfer::key_set::{KEYS_PER_READ_BATCH, SpillingKeySet};
+use dstore_transfer::scan::KeyspaceScan;
 
 use super::capabilities::check_no_eviction;
 use super::changes::{ChangeCollector, Changes};
@@ -20,12 +23,8 @@ use super::preflight::count_all_keys;
 use super::progress::{ExportLag, ExportOperator, ExportPhase, LiveExportSummary};
 use super::search::SearchCopier;
 use super::writes::send_write;
-use crate::connection::{KeyspaceScan, info_field};
 use crate::follow::POLL_INTERVAL;
-use crate::key_set::{KEYS_PER_READ_BATCH, SpillingKeySet};
-use crate::preflight::cluster_time_ms;
 use crate::progress::CappedListing;
-use crate::target::RETRY_TIMEOUT;
 
 /// With at most this many changed keys left, the last comparison is short enough to run while writes are paused.
 const PAUSED_KEYS_MAX: u64 = 200;

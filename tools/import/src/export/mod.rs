@@ -36,16 +36,16 @@ mod search;
 mod series;
 mod writes;
 
+use dstore_resp_client::Connection;
+use dstore_transfer::changes::ChangeLog;
+
 use self::capabilities::TargetCapabilities;
 use self::changes::ChangeCollector;
-pub use self::changes::{ChangeLog, ChangeSink, ClusterChange};
 use self::copier::KeyCopier;
 use self::mirror::Mirror;
 pub use self::options::ExportOptions;
 pub use self::progress::{ExportLag, ExportOperator, ExportPhase, LiveExportSummary};
 pub use self::series::newer_series_feature;
-use crate::connection::Connection;
-pub use crate::connection::Messenger;
 
 /// Copies the cluster into the target. With [`ExportOptions::follows`], it goes on until the operator has moved the applications.
 ///

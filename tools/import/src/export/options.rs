@@ -2,7 +2,7 @@
 
 use std::path::PathBuf;
 
-use crate::target::Target;
+use dstore_resp_client::Target;
 
 /// The settings of one live export.
 pub struct ExportOptions {

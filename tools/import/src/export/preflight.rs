@@ -4,8 +4,11 @@ use std::sync::Arc;
 
 use anyhow::{Context, bail, ensure};
 use dstore_resp::Reply;
-use dstore_transfer::command::{Command, format_key_name, parse_number};
-use dstore_transfer::reply::{parse_integer, parse_strings};
+use dstore_resp_client::reply::{parse_integer, parse_number, parse_strings};
+use dstore_resp_client::{
+    Connection, FIRST_CONNECT_TIMEOUT, Target, cluster_time_ms, has_error_code, info_field, source_time_ms,
+};
+use dstore_transfer::command::{Command, format_key_name};
 
 use super::capabilities::TargetCapabilities;
 use super::libraries::read_libraries;
@@ -15,9 +18,6 @@ use super::search::read_other_names;
 use super::series::check_no_newer_series;
 use super::writes::send_write;
 use crate::applier::CHECKPOINT_KEY;
-use crate::connection::{Connection, info_field};
-use crate::preflight::{cluster_time_ms, source_time_ms};
-use crate::target::{FIRST_CONNECT_TIMEOUT, Target};
 
 /// How far the target's clock may be ahead of the cluster's. Keys expire early by that time.
 const TARGET_CLOCK_AHEAD_MS_MAX: i64 = 2_000;
@@ -28,7 +28,7 @@ const USERS_SHOWN_MAX: usize = 20;
 pub(super) fn check_different_servers(options: &ExportOptions) -> anyhow::Result<()> {
     let ours = read_cluster_id(&options.cluster)?.context("--connect does not name a DSTORE cluster")?;
     let theirs = read_cluster_id(&options.target).map_err(|error| {
-        let lacks_password = error.root_cause().to_string().starts_with("NOAUTH");
+        let lacks_password = has_error_code(&error, "NOAUTH");
         error.context(if lacks_password { "the target needs --target-password-file" } else { "the target" })
     })?;
     ensure!(theirs != Some(ours), "the target is a node of the cluster that is exported");
@@ -204,11 +204,11 @@ pub(super) fn target_clock_ahead_warning(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::client::{Dial, Login};
+    use dstore_resp_client::{Dial, ErrorReply, Login};
 
     #[test]
     fn the_first_connection_has_a_short_timeout() {
-        let dial: Dial = Arc::new(|_, timeout| Err(anyhow::anyhow!("NOAUTH within {timeout:?}")));
+        let dial: Dial = Arc::new(|_, timeout| Err(ErrorReply::new(format!("NOAUTH within {timeout:?}")).into()));
         let side = Target { addresses: vec!["target".to_owned()], login: Login::default(), dial };
         assert_eq!(read_cluster_id(&side).unwrap_err().root_cause().to_string(), "NOAUTH within 10s");
     }

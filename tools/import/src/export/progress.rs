@@ -2,7 +2,8 @@
 
 use std::time::Duration;
 
-use crate::connection::Messenger;
+use dstore_resp_client::Messenger;
+
 use crate::progress::CappedListing;
 
 /// The person or program that runs a live export.

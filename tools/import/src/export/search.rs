@@ -8,12 +8,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use anyhow::bail;
 use bytes::Bytes;
 use dstore_resp::Reply;
+use dstore_resp_client::reply::{parse_strings, unexpected_reply_error};
+use dstore_resp_client::{Connection, ErrorReply, is_transient_error_reply};
 use dstore_transfer::command::{Command, format_key_name};
-use dstore_transfer::reply::{parse_strings, unexpected_reply_error};
 
 use super::copier::KeyCopier;
-use super::writes::{is_transient, send_writes, try_write};
-use crate::connection::Connection;
+use super::writes::{send_writes, try_write};
 use crate::definitions::is_no_op_error;
 use crate::indexes::describe_indexes;
 
@@ -153,7 +153,7 @@ fn ask(server: &mut Connection, args: &[&[u8]]) -> anyhow::Result<Reply> {
     server.run_with_retries(0, |client| {
         client.queue_command(args);
         match client.read_reply()? {
-            Reply::Error(text) if is_transient(&text) => bail!("{}", String::from_utf8_lossy(&text)),
+            Reply::Error(text) if is_transient_error_reply(&text) => bail!(ErrorReply::new(text)),
             reply => Ok(reply),
         }
     })

@@ -4,14 +4,15 @@
 use anyhow::bail;
 use dstore_rdb::{Aggregator, TimeSeriesValue};
 use dstore_resp::Reply;
+use dstore_resp_client::Connection;
+use dstore_resp_client::reply::parse_string;
 use dstore_transfer::command::{Command, Key};
 use dstore_transfer::pages::PageSource;
-use dstore_transfer::reply::parse_string;
+use dstore_transfer::scan::KeyspaceScan;
 use dstore_transfer::types::time_series::SeriesReader;
 
 use super::capabilities::TIME_SERIES_TYPE;
 use super::writes::try_write;
-use crate::connection::{Connection, KeyspaceScan};
 
 /// Names what a series has that only Redis 8.6 and later can hold, if anything.
 fn newer_feature(series: &TimeSeriesValue) -> Option<&'static str> {

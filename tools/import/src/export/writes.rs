@@ -2,19 +2,8 @@
 
 use anyhow::{anyhow, bail};
 use dstore_resp::Reply;
+use dstore_resp_client::{Connection, ErrorReply, is_transient_error_reply};
 use dstore_transfer::command::Command;
-
-use crate::connection::Connection;
-
-/// The codes of errors that describe the server's state at the moment, in Redis or in DSTORE.
-const TRANSIENT_ERROR_CODES: [&str; 9] =
-    ["BUSY", "CLUSTERDOWN", "LOADING", "MASTERDOWN", "MISCONF", "NOQUORUM", "NOREPLICAS", "TRYAGAIN", "UNCERTAIN"];
-
-/// Whether a later attempt may not get this error reply.
-pub(super) fn is_transient(error: &[u8]) -> bool {
-    let code = error.split(|byte| *byte == b' ').next();
-    TRANSIENT_ERROR_CODES.iter().any(|transient| code == Some(transient.as_bytes()))
-}
 
 /// Sends commands of one database together, and returns the target's refusal of each, if any. After a failure all of them are sent again.
 pub(super) fn send_writes(target: &mut Connection, commands: &[Command]) -> anyhow::Result<Vec<Option<String>>> {
@@ -22,7 +11,7 @@ pub(super) fn send_writes(target: &mut Connection, commands: &[Command]) -> anyh
     let refusals: Vec<Option<String>> = target.run_with_retries(first.database, |client| {
         commands.iter().for_each(|command| client.queue_command(&command.args));
         let read = |_| match client.read_reply()? {
-            Reply::Error(text) if is_transient(&text) => bail!("{}", String::from_utf8_lossy(&text)),
+            Reply::Error(text) if is_transient_error_reply(&text) => bail!(ErrorReply::new(text)),
             Reply::Error(text) => Ok(Some(String::from_utf8_lossy(&text).replace(char::is_control, " "))),
             _ => Ok(None),
         };

@@ -12,7 +12,6 @@ use clap::Args;
 use dstore_backup::{KeyChange, KeyHistoryItem, KeyState, Period, RemovalCause, Store};
 use dstore_client::outcome::Outcome;
 use dstore_config::terminal::say;
-use dstore_import::undo::is_mergeable;
 use dstore_kv::{member_count, sample_count};
 use dstore_storage::date::time;
 use dstore_storage::layout::head::Kind;
@@ -26,6 +25,7 @@ use super::timeline::{
 use crate::debug::describe::quote_truncated;
 use crate::progress::ProgressLine;
 use crate::restore::TimestampCutoff;
+use crate::undo::revert::is_mergeable;
 
 /// Maximum bytes of a string or JSON document that a key's history shows.
 const VALUE_BYTES_SHOWN: usize = 40;

@@ -21,7 +21,7 @@ use dstore_client::info::{NodeInfo, VOTER_ROLE_NAME};
 use dstore_client::outcome::Outcome;
 use dstore_config::terminal::{complain, say};
 use dstore_config::{ByteSize, Period};
-use dstore_import::Target;
+use dstore_resp_client::Target;
 use dstore_storage::date::time;
 use dstore_storage::scratch::DiskScratch;
 use indicatif::{HumanBytes, HumanCount, HumanDuration};

@@ -21,11 +21,10 @@ use dstore_client::tls::TlsArgs;
 use dstore_config::ByteSize;
 use dstore_config::private::read_secret;
 use dstore_config::terminal::say;
-use dstore_import::export::{
-    ExportLag, ExportOperator, ExportOptions, ExportPhase, LiveExportSummary, Messenger, export,
-};
-use dstore_import::{CappedListing, Endpoint, Login, Target};
+use dstore_import::CappedListing;
+use dstore_import::export::{ExportLag, ExportOperator, ExportOptions, ExportPhase, LiveExportSummary, export};
 use dstore_kv::{LuaDialect, load_elsewhere};
+use dstore_resp_client::{Endpoint, Login, Messenger, Target};
 use dstore_storage::date::time;
 use indicatif::HumanCount;
 use signal_hook::consts::SIGUSR1;

@@ -9,16 +9,16 @@ use std::time::Duration;
 
 use anyhow::ensure;
 use bytes::Bytes;
-use dstore_import::Target;
-use dstore_import::undo::{
-    BackedUpKeyMetadata, Key, KeyOutcome, KeyReverter, UndoOptions, UndoSource as _, is_mergeable,
-};
+use dstore_resp_client::Target;
 use dstore_storage::layout::head::Kind;
+use dstore_transfer::command::Key;
+use dstore_transfer::old_value::BackedUpKeyMetadata;
 
 use super::beside::{BesideWriter, RelocatedKeys};
 use super::old_state::KeyspaceAtCutoff;
 use super::scope::UndoKeyFilter;
 use super::tally::OutcomeCounts;
+use crate::undo::revert::{KeyOutcome, KeyReverter, UndoOptions, UndoSource as _, is_mergeable};
 
 /// The undo hands keys to its worker threads in batches. A batch is full at `UNDO_BATCH_KEYS_MAX` keys or `UNDO_BATCH_BYTES_MAX` bytes.
 const UNDO_BATCH_KEYS_MAX: usize = 512;

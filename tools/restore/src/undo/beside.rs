@@ -1,13 +1,13 @@
 //! [`BesideWriter`]: puts old values into another database, for `--into-db`. It never changes a key that exists there.
 
 use bytes::Bytes;
-use dstore_import::undo::{
-    BackedUpKeyMetadata, BackupReader, ElementSink, Key, KeyOutcome, KeyReverter, LaterChanges, UndoSource,
-};
 use dstore_rdb::{ElementId, StreamExtras};
 use dstore_resp::Reply;
+use dstore_transfer::command::Key;
+use dstore_transfer::old_value::{BackedUpKeyMetadata, BackupReader, ElementSink};
 
 use super::old_state::KeyspaceAtCutoff;
+use crate::undo::revert::{KeyOutcome, KeyReverter, LaterChanges, UndoSource};
 
 /// The old keys of one database, which appear in whichever database is asked for. Nothing has happened to them there.
 pub(super) struct RelocatedKeys<'a> {

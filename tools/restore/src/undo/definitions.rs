@@ -6,9 +6,8 @@
 use anyhow::{Context as _, ensure};
 use bytes::Bytes;
 use dstore_config::terminal::say;
-use dstore_import::Target;
-use dstore_import::undo::{Definition, DefinitionContent, DefinitionState, DefinitionWriter, UndoOptions};
 use dstore_kv::{Limits, Shared};
+use dstore_resp_client::Target;
 use dstore_storage::layout::library::{self, Table};
 use dstore_storage::{Direction, Reader};
 use dstore_storage_rocksdb::RocksEngine;
@@ -18,6 +17,7 @@ use super::scope::UndoKeyFilter;
 use crate::debug::describe::quote_truncated;
 use crate::definition_name::{DefinitionKind, DefinitionName};
 use crate::restore::{OfflineView, SearchDefinitions};
+use crate::undo::revert::{Definition, DefinitionContent, DefinitionState, DefinitionWriter, UndoOptions};
 
 /// Why an undo looks at a definition.
 #[derive(Clone, Copy, PartialEq, Eq)]

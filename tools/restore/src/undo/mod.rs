@@ -18,6 +18,7 @@ mod marks;
 mod next_step;
 mod old_state;
 mod removals;
+pub(crate) mod revert;
 mod scope;
 mod tally;
 mod work_dir;
@@ -37,12 +38,8 @@ use dstore_client::link::ClusterConnection;
 use dstore_client::outcome::Outcome;
 use dstore_config::shell;
 use dstore_config::terminal::say;
-use dstore_import::Target;
-use dstore_import::undo::{
-    MergeScope, UndoOptions, UndoSource as _, has_eviction_enabled, is_mergeable, read_cluster_id_and_time,
-    read_database_count,
-};
 use dstore_resp::DatabaseCount;
+use dstore_resp_client::Target;
 use dstore_storage::date::time;
 use dstore_storage::layout::Stamp;
 use dstore_storage_rocksdb::{RocksEngine, RocksOptions};
@@ -65,6 +62,10 @@ use crate::archive_wait::{STALE_ARCHIVE_MS, wait_for_cluster_time};
 use crate::cluster_choice::{ClusterArg, ClusterChoice};
 use crate::definition_name::DefinitionName;
 use crate::restore::{TimestampCutoff, backup_by_name_prefix, name_prefix, newest_backup_at_or_before, partial};
+use crate::undo::revert::{
+    MergeScope, UndoOptions, UndoSource as _, has_eviction_enabled, is_mergeable, read_cluster_id_and_time,
+    read_database_count,
+};
 
 /// The flag that accepts keys and definitions which are not set back.
 const SKIP_CHANGED: &str = "--skip-changed";

@@ -2,8 +2,9 @@
 
 use std::collections::BTreeSet;
 
-use dstore_import::Target;
-use dstore_import::undo::{is_database_empty, read_database_count};
+use dstore_resp_client::Target;
+
+use crate::undo::revert::{is_database_empty, read_database_count};
 
 /// The databases in which keys were not set back.
 #[derive(Default)]

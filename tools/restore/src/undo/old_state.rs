@@ -9,7 +9,6 @@ use std::sync::{Mutex, PoisonError};
 use anyhow::{Context as _, bail};
 use bytes::Bytes;
 use dstore_backup::ClientChange;
-use dstore_import::undo::{BackedUpKeyMetadata, BackupReader, ElementSink, Key, LaterChanges, UndoSource};
 use dstore_kv::Traversal;
 use dstore_rdb::{ElementId, StreamExtras};
 use dstore_resp::{CommandSpec, Reply};
@@ -18,11 +17,14 @@ use dstore_storage::layout::library::catalog;
 use dstore_storage::layout::{Stamp, key};
 use dstore_storage::{Direction, Reader, WriteOp};
 use dstore_storage_rocksdb::RocksEngine;
+use dstore_transfer::command::Key;
+use dstore_transfer::old_value::{BackedUpKeyMetadata, BackupReader, ElementSink};
 
 use super::marks::Mark;
 use super::scope::UndoKeyFilter;
 use crate::debug::recover::write_batch_with_retries;
 use crate::restore::{OfflineView, TimestampCutoff};
+use crate::undo::revert::{LaterChanges, UndoSource};
 
 /// Spans of storage keys, each as its start and its end.
 #[derive(Default)]

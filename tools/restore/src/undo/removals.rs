@@ -11,7 +11,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 
 use bytes::Bytes;
-use dstore_import::undo::is_mergeable;
 use dstore_kv::{ChangedRecords, RecordsBefore, each_removed_element};
 use dstore_storage::layout::head::{Head, Kind};
 use dstore_storage::layout::{Generation, Stamp, chunk, key, local};
@@ -20,6 +19,7 @@ use dstore_storage::{Direction, Reader, WriteOp};
 use super::marks::Mark;
 use super::old_state::KeyspaceAtCutoff;
 use crate::debug::recover::write_batch_with_retries;
+use crate::undo::revert::is_mergeable;
 
 /// The first byte of a record in the overlay. A deleted record must hide the old one, so it is stored too.
 const DELETED: u8 = 0;

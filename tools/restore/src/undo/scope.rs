@@ -4,11 +4,12 @@
 use std::ops::Range;
 
 use bytes::Bytes;
-use dstore_import::undo::TEMPORARY_KEY_PREFIX;
 use dstore_import::{CHECKPOINT_KEY, IMPORT_TEMPORARY_KEY_PREFIX};
 use dstore_kv::literal_prefix;
 use dstore_resp::{DatabaseCount, glob_matches};
 use dstore_storage::layout::key;
+
+use crate::undo::revert::TEMPORARY_KEY_PREFIX;
 
 #[derive(Debug)]
 pub(super) struct UndoKeyFilter {

@@ -4,13 +4,13 @@
 use dstore_client::outcome::Outcome;
 use dstore_config::terminal::say;
 use dstore_import::CappedListing;
-use dstore_import::undo::{KeyOutcome, MergeCounts};
 use indicatif::HumanCount;
 
 use super::SKIP_CHANGED;
 use super::next_step::Leftovers;
 use crate::debug::describe::quote_truncated;
 use crate::progress::ProgressLine;
+use crate::undo::revert::{KeyOutcome, MergeCounts};
 
 /// Maximum keys that the summary names for each outcome that needs the user's attention.
 const LISTED_KEYS_MAX: usize = 10;

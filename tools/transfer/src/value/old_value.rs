@@ -7,13 +7,13 @@ use anyhow::Context;
 use bytes::Bytes;
 use dstore_rdb::{Element, Kind, StreamExtras};
 use dstore_resp::Reply;
+use dstore_resp_client::reply::parse_string;
 use dstore_storage::layout::head;
 
 use crate::command::Key;
 use crate::digest::Digest;
 use crate::module_value::ModuleValue;
 use crate::pieces::{CommandBuilder, CommandSink};
-use crate::reply::parse_string;
 use crate::{module_value, types};
 
 /// Every node accepts command arguments up to this size, because its limit cannot be configured any lower.

@@ -6,13 +6,14 @@ use anyhow::bail;
 use bytes::Bytes;
 use dstore_rdb::Kind;
 use dstore_resp::Reply;
+use dstore_resp_client::reply::{parse_scan_page, parse_string};
+use dstore_resp_client::{Connection, Unusable};
 use dstore_storage::layout::head;
 
 use crate::command::{Command, Key};
 use crate::digest::Digest;
 use crate::old_value::{ElementSink, STRING_BYTES_MAX};
 use crate::pieces::{CommandBuilder, CommandSink};
-use crate::reply::{parse_scan_page, parse_string};
 use crate::types;
 
 /// The maximum number of a collection's elements to request with one command. The reader doubles the number up to this limit, as long as
@@ -20,14 +21,26 @@ use crate::types;
 const PAGE_ELEMENTS_MAX: usize = 1024;
 pub(crate) const PAGE_BYTES: usize = 1 << 20;
 
-/// A connection to the cluster, which reconnects after network failures. This is a trait because the client that implements it is in a
-/// crate that depends on this one.
+/// Answers the reads of a value: a [`Connection`], or a backup.
 pub trait PageSource {
     /// Runs a read-only command. Retries after a transient error reply, and fails on a permanent one.
     fn call(&mut self, command: &Command) -> anyhow::Result<Reply>;
 
     /// Runs a read-only command, and returns an error reply like any other reply.
     fn call_unchecked(&mut self, command: &Command) -> anyhow::Result<Reply>;
+}
+
+impl PageSource for Connection {
+    fn call(&mut self, command: &Command) -> anyhow::Result<Reply> {
+        self.run_with_retries(command.database, |client| client.call(&command.args))
+    }
+
+    fn call_unchecked(&mut self, command: &Command) -> anyhow::Result<Reply> {
+        self.run_with_retries(command.database, |client| {
+            client.queue_command(&command.args);
+            client.read_reply()
+        })
+    }
 }
 
 /// A paginated reader of one value, with an adaptive page size.
@@ -138,7 +151,7 @@ impl<'a> PageReader<'a> {
         match head::Kind::ALL.iter().find(|kind| name == kind.name()) {
             Some(kind) => (types::transfer_ops_for(*kind).copy_pages)(&mut self, key, to)?,
             None if name == "none" => {}
-            None => bail!("ERR this version of dstore does not know its type"),
+            None => bail!(Unusable::new("this version of dstore does not know its type")),
         }
         Ok(self.losses)
     }

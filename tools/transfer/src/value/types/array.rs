@@ -4,14 +4,14 @@ use std::path::Path;
 
 use dstore_rdb::{ArrayPart, ArrayReader, Kind, RdbError};
 use dstore_resp::Reply;
+use dstore_resp_client::reply::{parse_array, parse_number, parse_string, unexpected_reply_error};
 
 use super::ValueTypeTransferOps;
-use crate::command::{Command, Key, parse_number};
+use crate::command::{Command, Key};
 use crate::digest::Digest;
 use crate::old_value::{BackedUpValue, STRING_BYTES_MAX};
 use crate::pages::{PageReader, PageSource};
 use crate::pieces::{CommandBuilder, CommandSink};
-use crate::reply::{parse_array, parse_string, unexpected_reply_error};
 
 /// The highest index of an array.
 const INDEX_MAX: u64 = u64::MAX - 1;

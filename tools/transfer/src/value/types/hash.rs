@@ -2,12 +2,12 @@
 
 use bytes::Bytes;
 use dstore_rdb::{Element, Kind};
+use dstore_resp_client::reply::{parse_array, parse_integer};
 
 use super::ValueTypeTransferOps;
 use crate::command::{Command, Key};
 use crate::old_value::ElementSink;
 use crate::pages::PageReader;
-use crate::reply::{parse_array, parse_integer};
 
 pub(super) const TRANSFER_OPS: ValueTypeTransferOps = ValueTypeTransferOps {
     module: None,

@@ -2,6 +2,7 @@
 
 use dstore_json::{Unlimited, text_of_cbor};
 use dstore_rdb::{json_cbor, json_text, may_be_json};
+use dstore_resp_client::reply::parse_string;
 
 use super::ValueTypeTransferOps;
 use crate::command::Key;
@@ -9,7 +10,6 @@ use crate::digest::Digest;
 use crate::module_value::{ModuleDecodeResult, ModuleDecoder, ModuleValue};
 use crate::pages::PageReader;
 use crate::pieces::CommandSink;
-use crate::reply::parse_string;
 
 pub(super) const TRANSFER_OPS: ValueTypeTransferOps = ValueTypeTransferOps {
     module: Some(ModuleDecoder { matches_prefix: may_be_json, read: decode_document }),

@@ -1,12 +1,12 @@
 //! Lists. A large one is read with LRANGE.
 
 use dstore_rdb::{Element, Kind};
+use dstore_resp_client::reply::parse_strings;
 
 use super::ValueTypeTransferOps;
 use crate::command::Key;
 use crate::old_value::ElementSink;
 use crate::pages::{PageReader, index_range_command};
-use crate::reply::parse_strings;
 
 pub(super) const TRANSFER_OPS: ValueTypeTransferOps = ValueTypeTransferOps {
     module: None,

@@ -4,6 +4,8 @@
 use anyhow::bail;
 use dstore_rdb::{FilterHeader, FilterValue, ModuleName, SketchValue, TDigestValue};
 use dstore_resp::Reply;
+use dstore_resp_client::Unusable;
+use dstore_resp_client::reply::{parse_array, parse_integer, parse_string, unexpected_reply_error};
 
 use super::ValueTypeTransferOps;
 use crate::command::{Command, Key};
@@ -12,7 +14,6 @@ use crate::module_value::{ModuleDecodeResult, ModuleDecoder, ModuleValue};
 use crate::old_value::BackedUpValue;
 use crate::pages::PageReader;
 use crate::pieces::CommandSink;
-use crate::reply::{parse_array, parse_integer, parse_string, unexpected_reply_error};
 
 /// A filter is digested in blocks of this size. It divides the size of chunks, so their size does not change the digest.
 const DIGESTED_BLOCK_BYTES: usize = 4 << 10;
@@ -25,7 +26,7 @@ pub(super) const TRANSFER_OPS: ValueTypeTransferOps = ValueTypeTransferOps {
         digest.set_unreadable();
         Ok(())
     },
-    copy_pages: |_, _, _| bail!("ERR the sketch is too large for DUMP"),
+    copy_pages: |_, _, _| bail!(Unusable::new("the sketch is too large for DUMP")),
     digest_old: |value, digest| value.digest_module_value(digest),
     small_bytes_max: None,
     payload: |value| value.run_read_command("DUMP", &[]),

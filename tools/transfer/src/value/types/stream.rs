@@ -6,14 +6,16 @@ use anyhow::Context;
 use bytes::Bytes;
 use dstore_rdb::{Element, Kind, StreamExtras, StreamId, StreamNodeBuf, StreamPart};
 use dstore_resp::Reply;
+use dstore_resp_client::reply::{
+    find_named_field, parse_array, parse_integer, parse_number, parse_string, parse_strings,
+};
 
 use super::ValueTypeTransferOps;
-use crate::command::{Command, Key, parse_number};
+use crate::command::{Command, Key};
 use crate::digest::Digest;
 use crate::old_value::{ElementSink, STRING_BYTES_MAX};
 use crate::pages::{CopyDestination, PageReader};
 use crate::pieces::CommandBuilder;
-use crate::reply::{find_named_field, parse_array, parse_integer, parse_string, parse_strings};
 
 /// `IDMP-DURATION` and `IDMP-MAXSIZE` of a stream whose payload does not name them.
 const DEFAULT_IDMP_DURATION_S: u64 = 100;

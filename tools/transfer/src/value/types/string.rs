@@ -3,6 +3,7 @@
 use std::path::Path;
 
 use dstore_rdb::Element;
+use dstore_resp_client::reply::parse_string;
 
 use super::ValueTypeTransferOps;
 use crate::command::Key;
@@ -10,7 +11,6 @@ use crate::digest::Digest;
 use crate::old_value::BackedUpValue;
 use crate::pages::{CopyDestination, PAGE_BYTES, PageReader, index_range_command};
 use crate::pieces::CommandSink;
-use crate::reply::parse_string;
 
 /// The size of the chunks in which a long string is copied.
 const CHUNK_BYTES: usize = 256 << 10;

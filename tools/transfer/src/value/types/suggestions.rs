@@ -2,6 +2,7 @@
 
 use anyhow::bail;
 use dstore_rdb::{ModuleName, ModuleParts, RdbError};
+use dstore_resp_client::Unusable;
 
 use super::ValueTypeTransferOps;
 use crate::command::{Command, Key};
@@ -22,7 +23,7 @@ pub(super) const TRANSFER_OPS: ValueTypeTransferOps = ValueTypeTransferOps {
         digest.set_unreadable();
         Ok(())
     },
-    copy_pages: |_, _, _| bail!("ERR its suggestions are too many for DUMP"),
+    copy_pages: |_, _, _| bail!(Unusable::new("its suggestions are too many for DUMP")),
     digest_old: |value, digest| value.digest_module_value(digest),
     small_bytes_max: None,
     payload: |value| value.run_read_command("DUMP", &[]),

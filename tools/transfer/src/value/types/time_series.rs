@@ -2,6 +2,7 @@
 
 use dstore_rdb::{Sample, TimeSeriesValue};
 use dstore_resp::Reply;
+use dstore_resp_client::reply::{parse_integer, parse_string};
 
 use super::ValueTypeTransferOps;
 use crate::command::{Command, Key};
@@ -9,7 +10,6 @@ use crate::digest::Digest;
 use crate::module_value::{ModuleDecodeResult, ModuleDecoder, ModuleValue};
 use crate::old_value::{BackedUpValue, BackupReader};
 use crate::pieces::CommandSink;
-use crate::reply::{parse_integer, parse_string};
 
 /// The size of the chunks in one payload.
 const PIECE_BYTES: usize = 256 << 10;

@@ -7,6 +7,7 @@ use anyhow::bail;
 use bytes::Bytes;
 use dstore_rdb::{RdbError, VectorSetElement, VectorSetHeader, VectorSetReader, VectorSetWriter};
 use dstore_resp::Reply;
+use dstore_resp_client::Unusable;
 
 use super::ValueTypeTransferOps;
 use crate::command::Key;
@@ -110,7 +111,7 @@ fn emit_restore_commands(
             add(header, element).map_or(Ok(()), &mut send)?;
         }
     }
-    let Some(mut batch) = batch else { bail!("ERR a vector set has no elements") };
+    let Some(mut batch) = batch else { bail!(Unusable::new("a vector set has no elements")) };
     send(batch.take_payload())
 }
 

@@ -2,9 +2,10 @@
 
 use anyhow::Context;
 use dstore_rdb::{Element, Kind};
+use dstore_resp_client::reply::parse_number;
 
 use super::ValueTypeTransferOps;
-use crate::command::{Key, parse_number};
+use crate::command::Key;
 use crate::old_value::ElementSink;
 use crate::pages::PageReader;
 

@@ -1,11 +1,11 @@
 //! Tests of partial restore points: ranges without a leader, open transactions, and logs that disaster recovery has
 //! shortened.
 
+use dstore_resp_client::{ErrorReply, has_error_code};
 use dstore_transaction::messages::{Part, Participant, Record, WireChange};
 use prost::Message as _;
 
 use super::*;
-use crate::connection::has_error_code;
 use crate::log_source::LOG_DIVERGED_ERROR_CODE;
 use crate::transactions::OpenTransaction;
 
@@ -102,7 +102,7 @@ impl Cluster {
         let log = &self.logs[&end.range];
         anyhow::ensure!(
             log.get(end.index as usize - 1).is_some_and(|(term, _)| *term == end.term),
-            LOG_DIVERGED_ERROR_CODE
+            ErrorReply::new(LOG_DIVERGED_ERROR_CODE)
         );
         Ok(log)
     }

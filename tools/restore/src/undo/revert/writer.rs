@@ -6,25 +6,23 @@ use std::time::Instant;
 use anyhow::ensure;
 use bytes::Bytes;
 use dstore_resp::Reply;
+use dstore_resp_client::reply::{parse_number, parse_string, parse_strings};
+use dstore_resp_client::{Connection, RETRY_INTERVAL, RETRY_TIMEOUT, Target, cluster_time_ms, is_permanent_error};
 use dstore_storage::layout::Stamp;
 use dstore_storage::layout::head::Kind;
-use dstore_transfer::command::{Command, Key, parse_number};
-use dstore_transfer::old_value::{ALWAYS_ACCEPTED_ARGUMENT_BYTES, BackedUpValue, STRING_BYTES_MAX};
+use dstore_transfer::command::{Command, Key};
+use dstore_transfer::compare::{KeyDigest, read_cluster_digests};
+use dstore_transfer::conditional::{self, ConditionalWriteOutcome};
+use dstore_transfer::old_value::{
+    ALWAYS_ACCEPTED_ARGUMENT_BYTES, BackedUpKeyMetadata, BackedUpValue, STRING_BYTES_MAX,
+};
 use dstore_transfer::pages::PageSource as _;
-use dstore_transfer::reply::{parse_string, parse_strings};
+use dstore_transfer::staging::{RenameDestination, StagedWrite, refuse_if_oversized};
 
 use super::in_place::{InPlaceWrite, is_unfinished};
 use super::merge::{KeyMerger, MergeCounts, MergeFailure, is_mergeable};
 use super::series::{Backfills, backfill_rules, has_other_options};
-use super::{
-    BackedUpKeyMetadata, KeyOutcome, MergeScope, TEMPORARY_KEY_PREFIX, UndoOptions, UndoSource, emit_create_commands,
-};
-use crate::compare::{KeyDigest, read_cluster_digests};
-use crate::conditional::{self, ConditionalWriteOutcome};
-use crate::connection::Connection;
-use crate::preflight::cluster_time_ms;
-use crate::staging::{RenameDestination, StagedWrite, refuse_if_oversized};
-use crate::target::{RETRY_INTERVAL, RETRY_TIMEOUT, Target, is_permanent_error_reply};
+use super::{KeyOutcome, MergeScope, TEMPORARY_KEY_PREFIX, UndoOptions, UndoSource, emit_create_commands};
 
 /// A value above this size is written by several commands, so that it does not block other clients.
 const RESTORE_PAYLOAD_BYTES_MAX: usize = 4 << 20;
@@ -37,7 +35,7 @@ const TOO_LARGE_TO_RENAME_ERRORS: [&str; 3] =
 type OutcomeSink<'a> = dyn FnMut(&Bytes, Option<BackedUpKeyMetadata>, KeyOutcome) + 'a;
 
 /// Restores keys to their earlier state over one connection.
-pub struct KeyReverter<'a> {
+pub(crate) struct KeyReverter<'a> {
     cluster: Connection,
     past: &'a dyn UndoSource,
     rules: &'a UndoOptions,
@@ -121,14 +119,18 @@ fn needs_write_in_place(kind: Kind, refusal: &str) -> bool {
 
 impl<'a> KeyReverter<'a> {
     /// The number of names in a full page of [`KeyReverter::read_key_name_page`].
-    pub const KEY_NAMES_PER_PAGE: usize = 512;
+    pub(crate) const KEY_NAMES_PER_PAGE: usize = 512;
 
     /// Connects to the cluster, and reads its limit on the size of values.
     ///
     /// # Errors
     ///
     /// The cluster cannot be reached for minutes.
-    pub fn new(target: &Target, past: &'a dyn UndoSource, rules: &'a UndoOptions) -> anyhow::Result<KeyReverter<'a>> {
+    pub(crate) fn new(
+        target: &Target,
+        past: &'a dyn UndoSource,
+        rules: &'a UndoOptions,
+    ) -> anyhow::Result<KeyReverter<'a>> {
         let mut cluster = Connection::to_cluster(target);
         let value_bytes_max = cluster.config_get("proto-max-bulk-len")?.and_then(|limit| parse_number(&limit));
         Ok(KeyReverter { cluster, past, rules, value_bytes_max })
@@ -140,7 +142,7 @@ impl<'a> KeyReverter<'a> {
     /// # Errors
     ///
     /// The cluster is full, denies a read, or cannot be reached for minutes; or the undo is stopped.
-    pub fn revert_keys(
+    pub(crate) fn revert_keys(
         &mut self,
         database: u64,
         keys: Vec<(Bytes, Option<BackedUpKeyMetadata>)>,
@@ -263,7 +265,7 @@ impl<'a> KeyReverter<'a> {
     /// # Errors
     ///
     /// The cluster cannot be reached for minutes, or the undo is stopped.
-    pub fn backfill_rules<'k>(&mut self, series: &'k [Key]) -> anyhow::Result<Backfills<'k>> {
+    pub(crate) fn backfill_rules<'k>(&mut self, series: &'k [Key]) -> anyhow::Result<Backfills<'k>> {
         self.rules.check_interrupt()?;
         backfill_rules(&mut self.cluster, self.past, series)
     }
@@ -361,7 +363,7 @@ impl<'a> KeyReverter<'a> {
     /// # Errors
     ///
     /// The cluster denies KV.RANGE, or cannot be reached for minutes.
-    pub fn read_key_name_page(&mut self, database: u64, start: &[u8], end: &[u8]) -> anyhow::Result<Vec<Bytes>> {
+    pub(crate) fn read_key_name_page(&mut self, database: u64, start: &[u8], end: &[u8]) -> anyhow::Result<Vec<Bytes>> {
         let limit = Self::KEY_NAMES_PER_PAGE.to_string();
         self.cluster.run_with_retries(database, |client| {
             parse_strings(&client.call(&[b"KV.RANGE", start, end, b"LIMIT", limit.as_bytes(), b"KEYSONLY"])?)
@@ -373,12 +375,12 @@ impl<'a> KeyReverter<'a> {
     /// # Errors
     ///
     /// The cluster cannot be reached for minutes.
-    pub fn remove_temporary_keys(&mut self, database: u64) -> anyhow::Result<()> {
+    pub(crate) fn remove_temporary_keys(&mut self, database: u64) -> anyhow::Result<()> {
         let [start, end] = [':', ';'].map(|last| format!("{TEMPORARY_KEY_PREFIX}{}{last}", self.rules.id));
         loop {
             let names = match self.read_key_name_page(database, start.as_bytes(), end.as_bytes()) {
                 // A user who is denied access to the temporary keys cannot have created any.
-                Err(error) if is_permanent_error_reply(error.root_cause().to_string().as_bytes()) => return Ok(()),
+                Err(error) if is_permanent_error(&error) => return Ok(()),
                 Ok(names) if names.is_empty() => return Ok(()),
                 names => names?,
             };

@@ -3,30 +3,30 @@
 
 use std::time::Instant;
 
-use anyhow::{Context as _, ensure};
+use anyhow::ensure;
 use bytes::Bytes;
 use dstore_resp::Reply;
-use dstore_transfer::command::{Command, parse_number};
-use dstore_transfer::reply::parse_string;
+use dstore_resp_client::reply::{parse_number, parse_string};
+use dstore_resp_client::{Client, Connection, RETRY_INTERVAL, RETRY_TIMEOUT, Unusable, is_permanent_error_reply};
 
-use crate::client::Client;
-use crate::connection::Connection;
-use crate::target::{RETRY_INTERVAL, RETRY_TIMEOUT, is_permanent_error_reply};
+use crate::command::Command;
 
 /// The outcome of a conditional write.
 #[derive(Clone, Debug, PartialEq)]
-pub(crate) enum ConditionalWriteOutcome {
+pub enum ConditionalWriteOutcome {
+    /// The write was executed.
     Executed,
     /// Nothing was written. The caller must read the key again to decide what to do.
     NotExecuted,
     /// The write may have been executed: its reply was lost or inconclusive.
     Unknown,
+    /// The server refuses the write, for this reason.
     Refused(String),
 }
 
 impl ConditionalWriteOutcome {
     /// Classifies the reply to a write; `None` stands for a lost reply. Fails on an OOM error.
-    pub(crate) fn from_reply(reply: Option<&Reply>) -> anyhow::Result<ConditionalWriteOutcome> {
+    pub fn from_reply(reply: Option<&Reply>) -> anyhow::Result<ConditionalWriteOutcome> {
         let error = match reply {
             None => return Ok(ConditionalWriteOutcome::Unknown),
             Some(Reply::Null | Reply::NullArray | Reply::Integer(0)) => {
@@ -58,7 +58,7 @@ fn run_without_retries<T>(
 }
 
 /// Reads each key's version, the number that conditional writes compare; 0 for a missing key.
-pub(crate) fn read_key_versions(client: &mut Client, names: &[&Bytes]) -> anyhow::Result<Vec<u64>> {
+pub fn read_key_versions(client: &mut Client, names: &[&Bytes]) -> anyhow::Result<Vec<u64>> {
     // KV.ORDER only speeds up these reads, so ignore its error if the cluster is too old or the user lacks permission.
     client.queue_command(&["KV.ORDER", "KEY"]);
     for name in names {
@@ -67,12 +67,15 @@ pub(crate) fn read_key_versions(client: &mut Client, names: &[&Bytes]) -> anyhow
     client.read_reply()?;
     names
         .iter()
-        .map(|_| parse_number(&parse_string(&client.read_reply()?)?).context("ERR a version is no number"))
+        .map(|_| {
+            Ok(parse_number(&parse_string(&client.read_reply()?)?)
+                .ok_or_else(|| Unusable::new("a version is no number"))?)
+        })
         .collect()
 }
 
 /// Sends commands that only create keys, such as RESTORE without REPLACE, and so need no WATCH.
-pub(crate) fn create_keys_if_absent(
+pub fn create_keys_if_absent(
     cluster: &mut Connection,
     commands: &[Command],
 ) -> anyhow::Result<Vec<ConditionalWriteOutcome>> {
@@ -88,7 +91,7 @@ pub(crate) fn create_keys_if_absent(
 }
 
 /// Executes each command only if its key is unchanged. `seen[i]` is the version that the key of `commands[i]` must still have.
-pub(crate) fn write_if_versions_match(
+pub fn write_if_versions_match(
     cluster: &mut Connection,
     commands: &[Command],
     seen: &[u64],
@@ -113,7 +116,7 @@ pub(crate) fn write_if_versions_match(
 
 /// Runs commands in one MULTI, on the condition that the watched keys still have their expected versions. Returns the replies, or the
 /// reason why there are none.
-pub(crate) fn run_watched_transaction(
+pub fn run_watched_transaction(
     cluster: &mut Connection,
     (names, seen): (&[&Bytes], &[u64]),
     commands: &[Command],

@@ -6,26 +6,21 @@ use std::time::Instant;
 use anyhow::ensure;
 use bytes::Bytes;
 use dstore_resp::Reply;
+use dstore_resp_client::reply::{find_named_field, parse_array, parse_string, parse_strings, unexpected_reply_error};
+use dstore_resp_client::{Connection, RETRY_INTERVAL, RETRY_TIMEOUT, Target, is_transient_error_reply};
 use dstore_transfer::command::Command;
-use dstore_transfer::reply::{find_named_field, parse_array, parse_string, parse_strings, unexpected_reply_error};
-
-use crate::conditional::{ConditionalWriteOutcome, run_watched_transaction};
-use crate::connection::Connection;
-use crate::target::{RETRY_INTERVAL, RETRY_TIMEOUT, Target};
-
-/// The codes of the errors that are about the cluster's state at the moment. The commands of search share no code for the others.
-const TRANSIENT_ERROR_CODES: [&[u8]; 3] = [b"NOQUORUM", b"LOADING", b"UNCERTAIN"];
+use dstore_transfer::conditional::{ConditionalWriteOutcome, run_watched_transaction};
 
 /// Something that a cluster stores and that is not a key, as it was at the undo's target time.
-pub struct Definition {
+pub(crate) struct Definition {
     /// Its name.
-    pub name: Bytes,
+    pub(crate) name: Bytes,
     /// Its kind, and what it consists of.
-    pub content: DefinitionContent,
+    pub(crate) content: DefinitionContent,
 }
 
 /// What a [`Definition`] consists of.
-pub enum DefinitionContent {
+pub(crate) enum DefinitionContent {
     /// A search index, as the commands that create it with its synonyms.
     Index(Vec<Vec<Bytes>>),
     /// An alias, as the name of its index.
@@ -42,7 +37,7 @@ pub enum DefinitionContent {
 
 /// How a definition in the running cluster compares with the old one.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum DefinitionState {
+pub(crate) enum DefinitionState {
     /// The cluster has nothing of this name.
     Missing,
     /// It is as it was. Of an index, only the synonyms are compared.
@@ -153,13 +148,13 @@ impl Definition {
 }
 
 /// Reads and writes definitions over one connection.
-pub struct DefinitionWriter {
+pub(crate) struct DefinitionWriter {
     cluster: Connection,
 }
 
 impl DefinitionWriter {
     /// Creates a writer, which connects at its first use.
-    pub fn new(target: &Target) -> DefinitionWriter {
+    pub(crate) fn new(target: &Target) -> DefinitionWriter {
         DefinitionWriter { cluster: Connection::to_cluster(target) }
     }
 
@@ -169,9 +164,7 @@ impl DefinitionWriter {
             client.queue_command(&command.args);
             let reply = client.read_reply()?;
             match &reply {
-                Reply::Error(text) if TRANSIENT_ERROR_CODES.iter().any(|code| text.starts_with(code)) => {
-                    Err(unexpected_reply_error(&reply))
-                }
+                Reply::Error(text) if is_transient_error_reply(text) => Err(unexpected_reply_error(&reply)),
                 _ => Ok(reply),
             }
         })
@@ -182,7 +175,7 @@ impl DefinitionWriter {
     /// # Errors
     ///
     /// The cluster cannot be reached for minutes.
-    pub fn compare(&mut self, old: &Definition) -> anyhow::Result<DefinitionState> {
+    pub(crate) fn compare(&mut self, old: &Definition) -> anyhow::Result<DefinitionState> {
         let is_of_index = matches!(old.content, DefinitionContent::Index(_) | DefinitionContent::Alias(_));
         let state = match self.call(&old.probe())? {
             Reply::Error(text) if is_of_index && !text.starts_with(b"NOPERM ") => DefinitionState::Missing,
@@ -216,7 +209,7 @@ impl DefinitionWriter {
     /// # Errors
     ///
     /// The cluster is full, or cannot be reached for minutes.
-    pub fn restore(&mut self, old: &Definition, state: &DefinitionState) -> anyhow::Result<Result<(), String>> {
+    pub(crate) fn restore(&mut self, old: &Definition, state: &DefinitionState) -> anyhow::Result<Result<(), String>> {
         let (commands, began) = (old.commands(state), Instant::now());
         let replies = loop {
             if let [only] = &commands[..] {

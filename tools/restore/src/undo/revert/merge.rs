@@ -5,16 +5,16 @@ use std::time::Instant;
 
 use anyhow::{bail, ensure};
 use dstore_resp::Reply;
+use dstore_resp_client::{Connection, RETRY_INTERVAL, RETRY_TIMEOUT};
 use dstore_storage::layout::head::Kind;
 use dstore_transfer::command::{Command, Key};
+use dstore_transfer::conditional::{ConditionalWriteOutcome, run_watched_transaction};
+use dstore_transfer::old_value::BackedUpKeyMetadata;
 use dstore_transfer::pages::PageSource as _;
+use dstore_transfer::staging::refuse_if_oversized;
 
 use super::merge_commands::MergeCommands;
-use super::{BackedUpKeyMetadata, UndoOptions, UndoSource};
-use crate::conditional::{ConditionalWriteOutcome, run_watched_transaction};
-use crate::connection::Connection;
-use crate::staging::refuse_if_oversized;
-use crate::target::{RETRY_INTERVAL, RETRY_TIMEOUT};
+use super::{UndoOptions, UndoSource};
 
 /// The size of each transaction of a merge. Other clients' commands run between two of them.
 pub(super) const TRANSACTION_BYTES_MAX: usize = 256 << 10;
@@ -26,7 +26,7 @@ const UNMERGEABLE_ERRORS: [&str; 3] = ["WRONGTYPE ", "ERR the ids of the streams
 /// Whether old values of this type can be merged into newer ones.
 ///
 /// A list cannot: its elements have no identity, and only the application knows at which end the older ones belong.
-pub fn is_mergeable(kind: Kind) -> bool {
+pub(crate) fn is_mergeable(kind: Kind) -> bool {
     match kind {
         Kind::Hash | Kind::Set | Kind::SortedSet | Kind::Stream | Kind::TimeSeries => true,
         Kind::String | Kind::List | Kind::Json | Kind::Suggestions | Kind::VectorSet | Kind::Array => false,
@@ -36,17 +36,17 @@ pub fn is_mergeable(kind: Kind) -> bool {
 
 /// What merging has done to the elements of one or more keys.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct MergeCounts {
+pub(crate) struct MergeCounts {
     /// The members, fields, samples, entries, groups, consumers and pending entries that were added.
-    pub added: u64,
+    pub(crate) added: u64,
     /// Those that were left out, because applications have removed them since.
-    pub withheld: u64,
+    pub(crate) withheld: u64,
     /// The unread entries that became pending, because their group is already past them.
-    pub made_pending: u64,
+    pub(crate) made_pending: u64,
     /// The keys that have a deadline, although their old values had none. A merge does not undo a wrong EXPIRE.
-    pub new_deadlines: u64,
+    pub(crate) new_deadlines: u64,
     /// The time series that have another retention or duplicate policy than before.
-    pub new_options: u64,
+    pub(crate) new_options: u64,
 }
 
 impl AddAssign for MergeCounts {

@@ -8,18 +8,17 @@ use std::time::Instant;
 
 use anyhow::{bail, ensure};
 use dstore_resp::Reply;
+use dstore_resp_client::reply::{parse_number, parse_string};
+use dstore_resp_client::{Connection, RETRY_INTERVAL, RETRY_TIMEOUT, is_permanent_error};
 use dstore_storage::layout::head::Kind;
-use dstore_transfer::command::{Command, Key, parse_number};
+use dstore_transfer::command::{Command, Key};
+use dstore_transfer::conditional::{ConditionalWriteOutcome, read_key_versions, run_watched_transaction};
 use dstore_transfer::old_value::BackedUpValue;
 use dstore_transfer::pages::PageSource as _;
-use dstore_transfer::reply::parse_string;
+use dstore_transfer::staging::refuse_if_oversized;
 
 use super::merge::{KeyMerger, MergeFailure, TRANSACTION_BYTES_MAX, is_mergeable};
 use super::{TEMPORARY_KEY_PREFIX, UndoOptions, UndoSource, emit_create_commands};
-use crate::conditional::{ConditionalWriteOutcome, read_key_versions, run_watched_transaction};
-use crate::connection::{Connection, is_permanent_error};
-use crate::staging::refuse_if_oversized;
-use crate::target::{RETRY_INTERVAL, RETRY_TIMEOUT};
 
 /// A progress key expires this many seconds after its last change, if no run finishes its value.
 const PROGRESS_KEY_TTL_S: &[u8] = b"2592000";

@@ -18,29 +18,24 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
+pub(crate) use self::definitions::{Definition, DefinitionContent, DefinitionState, DefinitionWriter};
+pub(crate) use self::merge::{MergeCounts, is_mergeable};
+pub(crate) use self::writer::KeyReverter;
 use anyhow::Context as _;
 use dstore_rdb::ElementId;
 use dstore_resp::{DatabaseCount, Reply};
+use dstore_resp_client::reply::parse_string;
+use dstore_resp_client::{Connection, Target, cluster_time_ms, info_field, is_permanent_error};
 use dstore_storage::layout::head::Kind;
-pub use dstore_transfer::command::Key;
-use dstore_transfer::old_value::BackedUpValue;
-pub use dstore_transfer::old_value::{BackedUpKeyMetadata, BackupReader, ElementSink};
+use dstore_transfer::command::Key;
+use dstore_transfer::old_value::{BackedUpValue, BackupReader};
 use dstore_transfer::pieces::CommandSink;
-use dstore_transfer::reply::parse_string;
-
-pub use self::definitions::{Definition, DefinitionContent, DefinitionState, DefinitionWriter};
-pub use self::merge::{MergeCounts, is_mergeable};
-pub use self::series::Backfills;
-pub use self::writer::KeyReverter;
-use crate::connection::{Connection, info_field, is_permanent_error};
-use crate::preflight::cluster_time_ms;
-use crate::target::Target;
 
 /// The prefix of the temporary keys that an undo creates in the cluster.
-pub const TEMPORARY_KEY_PREFIX: &str = "dstore:undo:";
+pub(crate) const TEMPORARY_KEY_PREFIX: &str = "dstore:undo:";
 
 /// The old values of an undo, and what the archive shows of their keys since the target time.
-pub trait UndoSource: BackupReader {
+pub(crate) trait UndoSource: BackupReader {
     /// The undo's target time, in milliseconds since the Unix epoch.
     fn cutoff_ms(&self) -> u64;
 
@@ -64,18 +59,18 @@ pub trait UndoSource: BackupReader {
 
 /// What the archive shows of one key since the undo's target time.
 #[derive(Clone, Copy, Debug, Default)]
-pub struct LaterChanges {
+pub(crate) struct LaterChanges {
     /// Whether the old value was deleted or replaced as a whole.
-    pub is_replaced: bool,
+    pub(crate) is_replaced: bool,
     /// Whether the key was deleted so late that the undo must keep that deletion.
-    pub is_deleted: bool,
+    pub(crate) is_deleted: bool,
     /// Whether [`UndoSource::was_removed`] is true for any of its elements.
-    pub has_removals: bool,
+    pub(crate) has_removals: bool,
 }
 
 /// The keys that an undo merges.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum MergeScope {
+pub(crate) enum MergeScope {
     /// Every key that differs from its old value.
     All,
     /// Only the keys that were deleted or replaced as a whole.
@@ -84,21 +79,21 @@ pub enum MergeScope {
 
 /// The options of an undo, which decide the keys that it may change.
 #[derive(Clone)]
-pub struct UndoOptions {
+pub(crate) struct UndoOptions {
     /// Whether the undo may overwrite an existing key with its old value.
-    pub overwrites: bool,
+    pub(crate) overwrites: bool,
     /// The keys that get their missing old elements, if any.
-    pub merges: Option<MergeScope>,
+    pub(crate) merges: Option<MergeScope>,
     /// Whether this is a dry run, which writes nothing.
-    pub is_dry: bool,
+    pub(crate) is_dry: bool,
     /// The undo never changes a key whose current version has at least the time of this one, so that newer writes are kept.
-    pub protected_version: u64,
+    pub(crate) protected_version: u64,
     /// The undo's id, which follows [`TEMPORARY_KEY_PREFIX`] in temporary keys. It is the same in all runs of one undo.
-    pub id: String,
+    pub(crate) id: String,
     /// A directory for anonymous temporary files.
-    pub directory: PathBuf,
+    pub(crate) directory: PathBuf,
     /// When this flag is set, the undo stops with an error.
-    pub is_stopped: Arc<AtomicBool>,
+    pub(crate) is_stopped: Arc<AtomicBool>,
 }
 
 impl UndoOptions {
@@ -110,7 +105,7 @@ impl UndoOptions {
 
 /// The outcome of an undo for one key.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum KeyOutcome {
+pub(crate) enum KeyOutcome {
     /// The key was missing, and is restored.
     Added,
     /// The key had changed, and has its old value again.
@@ -155,7 +150,7 @@ fn emit_create_commands(
 /// # Errors
 ///
 /// The cluster cannot be reached for minutes.
-pub fn is_database_empty(target: &Target, database: u8) -> anyhow::Result<bool> {
+pub(crate) fn is_database_empty(target: &Target, database: u8) -> anyhow::Result<bool> {
     match Connection::to_cluster(target).run_with_retries(database.into(), |client| client.call(&["DBSIZE"])) {
         Err(error) if is_permanent_error(&error) => Ok(false),
         reply => Ok(reply? == Reply::Integer(0)),
@@ -167,7 +162,7 @@ pub fn is_database_empty(target: &Target, database: u8) -> anyhow::Result<bool> 
 /// # Errors
 ///
 /// The cluster cannot be reached for minutes.
-pub fn read_database_count(target: &Target) -> anyhow::Result<DatabaseCount> {
+pub(crate) fn read_database_count(target: &Target) -> anyhow::Result<DatabaseCount> {
     let count = Connection::to_cluster(target).count_cluster_databases()?;
     Ok(DatabaseCount::MAX.database(count.saturating_sub(1)).map_or(DatabaseCount::MAX, DatabaseCount::up_to))
 }
@@ -177,7 +172,7 @@ pub fn read_database_count(target: &Target) -> anyhow::Result<DatabaseCount> {
 /// # Errors
 ///
 /// The server denies TIME or INFO, cannot be reached for minutes, or is not DSTORE.
-pub fn read_cluster_id_and_time(target: &Target) -> anyhow::Result<(String, u64)> {
+pub(crate) fn read_cluster_id_and_time(target: &Target) -> anyhow::Result<(String, u64)> {
     let mut cluster = Connection::to_cluster(target);
     let (now_ms, info) = (cluster.run_with_retries(0, cluster_time_ms)?, cluster.info("raft")?);
     let id = info_field(&info, "raft_cluster").context("--connect names no node of dstore")?;
@@ -189,7 +184,7 @@ pub fn read_cluster_id_and_time(target: &Target) -> anyhow::Result<(String, u64)
 /// # Errors
 ///
 /// The cluster denies INFO, or cannot be reached for minutes.
-pub fn has_eviction_enabled(target: &Target, database: u8) -> anyhow::Result<bool> {
+pub(crate) fn has_eviction_enabled(target: &Target, database: u8) -> anyhow::Result<bool> {
     let mut cluster = Connection::to_cluster(target);
     if let Some(own) = info_field(&cluster.info("databases")?, &format!("dstore_db{database}")) {
         return Ok(!own.split(',').any(|part| ["maxmemory=0", "policy=noeviction"].contains(&part)));

@@ -1,16 +1,18 @@
 //! Typed access to RESP replies. An error reply, or a reply of another type, becomes an `Err` and never a panic.
 
-use anyhow::{Context, anyhow, bail};
+use anyhow::bail;
 use bytes::Bytes;
 use dstore_resp::Reply;
 
-const MALFORMED_REPLY_ERROR: &str = "ERR a reply has an unknown form";
+use crate::error::{ErrorReply, Unusable};
+
+const MALFORMED_REPLY_ERROR: &str = "a reply has an unknown form";
 
 /// The error for a reply of the wrong type.
 pub fn unexpected_reply_error(reply: &Reply) -> anyhow::Error {
     match reply {
-        Reply::Error(text) => anyhow!("{}", String::from_utf8_lossy(text)),
-        _ => anyhow!(MALFORMED_REPLY_ERROR),
+        Reply::Error(text) => ErrorReply::new(text).into(),
+        _ => Unusable::new(MALFORMED_REPLY_ERROR).into(),
     }
 }
 
@@ -40,7 +42,7 @@ pub fn parse_strings(reply: &Reply) -> anyhow::Result<Vec<Bytes>> {
 
 /// The cursor and the items in a reply to SCAN or its relatives.
 pub fn parse_scan_page(reply: &Reply) -> anyhow::Result<(Bytes, Vec<Bytes>)> {
-    let [cursor, items] = parse_array(reply)? else { bail!(MALFORMED_REPLY_ERROR) };
+    let [cursor, items] = parse_array(reply)? else { bail!(Unusable::new(MALFORMED_REPLY_ERROR)) };
     Ok((parse_string(cursor)?, parse_strings(items)?))
 }
 
@@ -51,5 +53,10 @@ pub fn find_named_field<'a>(reply: &'a Reply, name: &str) -> anyhow::Result<&'a 
         .0
         .iter()
         .find(|pair| matches!(&pair[0], Reply::Bulk(found) | Reply::Status(found) if found == name));
-    pair.map(|pair| &pair[1]).context(MALFORMED_REPLY_ERROR)
+    pair.map(|pair| &pair[1]).ok_or_else(|| Unusable::new(MALFORMED_REPLY_ERROR).into())
+}
+
+/// Parses a number from an argument or a reply.
+pub fn parse_number<T: std::str::FromStr>(text: &[u8]) -> Option<T> {
+    str::from_utf8(text).ok()?.parse().ok()
 }

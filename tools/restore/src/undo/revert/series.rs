@@ -3,14 +3,13 @@
 use anyhow::Context as _;
 use dstore_rdb::TimeSeriesValue;
 use dstore_resp::Reply;
+use dstore_resp_client::reply::{parse_array, parse_integer, parse_string};
+use dstore_resp_client::{Connection, has_error_code, is_permanent_error_reply};
 use dstore_transfer::command::Key;
 use dstore_transfer::pages::PageSource as _;
-use dstore_transfer::reply::{parse_array, parse_integer, parse_string};
 use dstore_transfer::types::time_series::{SeriesReader, reader_of_backup};
 
 use super::UndoSource;
-use crate::connection::Connection;
-use crate::target::is_permanent_error_reply;
 
 /// A backed-up time series without its samples.
 pub(super) struct OldSeries {
@@ -34,7 +33,7 @@ pub(super) fn has_other_options(cluster: &mut Connection, source: &dyn UndoSourc
     let payload = match cluster.call(&key.build_command("KV.TSDUMP", &[])) {
         // The key may be gone again, or have another type.
         Ok(Reply::Null) => return Ok(false),
-        Err(error) if error.root_cause().to_string().starts_with("WRONGTYPE ") => return Ok(false),
+        Err(error) if has_error_code(&error, "WRONGTYPE") => return Ok(false),
         reply => parse_string(&reply?)?,
     };
     let new = TimeSeriesValue::decode(&payload, usize::MAX)?.options;
@@ -42,7 +41,7 @@ pub(super) fn has_other_options(cluster: &mut Connection, source: &dyn UndoSourc
 }
 
 /// For each series with rules: the number of buckets that they have written, or why the cluster refuses that.
-pub type Backfills<'k> = Vec<(&'k Key, Result<u64, String>)>;
+pub(crate) type Backfills<'k> = Vec<(&'k Key, Result<u64, String>)>;
 
 /// Sends KV.TSBACKFILL for those of these series of one database that had rules.
 pub(super) fn backfill_rules<'k>(

@@ -5,18 +5,19 @@ use std::io;
 use std::path::{Path, PathBuf};
 
 use bytes::Bytes;
-use dstore_transfer::command::{Command, Key};
-use dstore_transfer::command_file::CommandFile;
+
+use crate::command::{Command, Key};
+use crate::command_file::CommandFile;
 
 /// A `KeySet` moves its keys to a temporary file once they take this much memory.
 const MEMORY_BYTES_MAX: usize = 16 << 20;
 const KEY_OVERHEAD_BYTES: usize = 96;
 /// Number of keys that are read from a server in one batch.
-pub(crate) const KEYS_PER_READ_BATCH: usize = 100;
+pub const KEYS_PER_READ_BATCH: usize = 100;
 
 /// A set of keys that spills to disk. Only the keys in memory are deduplicated, so a key that is inserted again after a spill appears
 /// twice.
-pub(crate) struct SpillingKeySet {
+pub struct SpillingKeySet {
     directory: PathBuf,
     recent: BTreeSet<Key>,
     recent_bytes: usize,
@@ -24,7 +25,8 @@ pub(crate) struct SpillingKeySet {
 }
 
 impl SpillingKeySet {
-    pub(crate) fn new(directory: &Path) -> anyhow::Result<SpillingKeySet> {
+    /// Creates an empty set with its file in `directory`.
+    pub fn new(directory: &Path) -> anyhow::Result<SpillingKeySet> {
         Ok(SpillingKeySet {
             directory: directory.to_owned(),
             recent: BTreeSet::new(),
@@ -33,11 +35,13 @@ impl SpillingKeySet {
         })
     }
 
-    pub(crate) fn count(&self) -> u64 {
+    /// The number of keys, with those that appear twice.
+    pub fn count(&self) -> u64 {
         self.earlier.count() + self.recent.len() as u64
     }
 
-    pub(crate) fn insert(&mut self, key: Key) -> io::Result<()> {
+    /// Adds a key.
+    pub fn insert(&mut self, key: Key) -> io::Result<()> {
         let bytes = key.name.len() + KEY_OVERHEAD_BYTES;
         if self.recent.insert(key) {
             self.recent_bytes += bytes;
@@ -54,9 +58,7 @@ impl SpillingKeySet {
     }
 
     /// Empties the set and returns its keys in batches. Each batch is a database number and the names of some keys in that database.
-    pub(crate) fn drain_batches(
-        &mut self,
-    ) -> anyhow::Result<impl Iterator<Item = io::Result<(u64, Vec<Bytes>)>> + use<>> {
+    pub fn drain_batches(&mut self) -> anyhow::Result<impl Iterator<Item = io::Result<(u64, Vec<Bytes>)>> + use<>> {
         self.spill()?;
         let mut records = std::mem::replace(&mut self.earlier, CommandFile::new(&self.directory)?).read().peekable();
         Ok(std::iter::from_fn(move || {

@@ -8,11 +8,11 @@ use std::hash::{BuildHasher, RandomState};
 
 use anyhow::bail;
 use dstore_resp::Reply;
-use dstore_transfer::command::{Command, Key};
-use dstore_transfer::pieces::CommandSink;
+use dstore_resp_client::Connection;
 
+use crate::command::{Command, Key};
 use crate::conditional::{ConditionalWriteOutcome, run_watched_transaction};
-use crate::connection::Connection;
+use crate::pieces::CommandSink;
 
 /// A temporary key expires this many seconds after the last write to it.
 const TEMPORARY_KEY_TTL_S: &[u8] = b"3600";
@@ -21,20 +21,22 @@ const RENAME_ATTEMPTS_MAX: usize = 10;
 /// The maximum size of each transaction that writes part of a large value to its temporary key. A single command may exceed this size.
 const TRANSACTION_BYTES_MAX: usize = 256 << 10;
 /// Stands for every version of a key, also on a server that has no versions.
-pub(crate) const ANY_VERSION: u64 = u64::MAX;
+pub const ANY_VERSION: u64 = u64::MAX;
 
 /// The key to which a large value is renamed after it has been built under a temporary name. Also holds the expiry time to set, and the
 /// version that this key must have for the rename to happen.
 #[derive(Clone, Copy)]
-pub(crate) struct RenameDestination<'a> {
-    pub(crate) key: &'a Key,
-    pub(crate) deadline_ms: Option<i64>,
+pub struct RenameDestination<'a> {
+    /// The key that gets the value.
+    pub key: &'a Key,
+    /// Its expiry time, if it has one.
+    pub deadline_ms: Option<i64>,
     /// The version that the destination key must still have, or [`ANY_VERSION`]; 0 if the key must not exist.
-    pub(crate) seen: u64,
+    pub seen: u64,
 }
 
 /// One attempt to build a large value under a temporary key, and to rename it atomically.
-pub(crate) struct StagedWrite<'a> {
+pub struct StagedWrite<'a> {
     cluster: &'a mut Connection,
     to: RenameDestination<'a>,
     check_interrupt: &'a dyn Fn() -> anyhow::Result<()>,
@@ -49,7 +51,7 @@ pub(crate) struct StagedWrite<'a> {
 
 /// Returns a refusal if an argument of `command` is longer than `value_bytes_max`. Such a command must not be sent, because the node would
 /// close the connection.
-pub(crate) fn refuse_if_oversized(command: &Command, value_bytes_max: usize) -> Option<ConditionalWriteOutcome> {
+pub fn refuse_if_oversized(command: &Command, value_bytes_max: usize) -> Option<ConditionalWriteOutcome> {
     let is_too_long = command.args.iter().any(|arg| arg.len() > value_bytes_max);
     is_too_long.then(|| {
         ConditionalWriteOutcome::Refused("a part of it needs nodes with a larger --value-bytes-max".to_owned())
@@ -57,7 +59,8 @@ pub(crate) fn refuse_if_oversized(command: &Command, value_bytes_max: usize) -> 
 }
 
 impl<'a> StagedWrite<'a> {
-    pub(crate) fn new(
+    /// Chooses a temporary name that begins with `prefix`. Nothing is written yet.
+    pub fn new(
         cluster: &'a mut Connection,
         prefix: &str,
         to: RenameDestination<'a>,
@@ -79,7 +82,7 @@ impl<'a> StagedWrite<'a> {
 
     /// Builds the value under the temporary key with the commands that `pieces` emits, then renames that key to the destination. Returns
     /// `None` if the value ends up empty, for example because all its fields have expired.
-    pub(crate) fn write_temp_key_and_rename(
+    pub fn write_temp_key_and_rename(
         mut self,
         pieces: impl FnOnce(&Key, &mut CommandSink<'_>) -> anyhow::Result<()>,
         value_bytes_max: usize,

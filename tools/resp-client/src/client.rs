@@ -9,13 +9,13 @@ use std::time::Duration;
 use anyhow::{Context, bail};
 use bytes::{Buf, BytesMut};
 use dstore_resp::{Decoded, Reply, ReplyDecoder, ReplyLimits, encode_request};
-use dstore_transfer::command::parse_number;
+
+use crate::error::{ConnectionClosed, ErrorReply};
+use crate::reply::parse_number;
 
 /// Maximum size of a reply. A node sends up to 2 GiB, and decoding adds to that.
 const REPLY_BYTES_MAX: usize = 3 << 30;
 const READ_CHUNK_BYTES: usize = 64 << 10;
-/// The error when the server ends a connection.
-pub(crate) const CONNECTION_CLOSED_ERROR: &str = "the connection was closed";
 
 /// The credentials for AUTH.
 #[derive(Clone, Default)]
@@ -175,7 +175,7 @@ impl Client {
     }
 
     /// Unwraps the underlying stream, for the replication protocol. No command or reply may be pending.
-    pub(crate) fn into_stream(self) -> anyhow::Result<Box<dyn Stream>> {
+    pub fn into_stream(self) -> anyhow::Result<Box<dyn Stream>> {
         if !self.input.is_empty() || !self.output.is_empty() {
             bail!("the server sent more than it was asked for");
         }
@@ -195,7 +195,7 @@ impl Client {
     pub fn call(&mut self, args: &[impl AsRef<[u8]>]) -> anyhow::Result<Reply> {
         self.queue_command(args);
         match self.read_reply()? {
-            Reply::Error(text) => bail!("{}", String::from_utf8_lossy(&text)),
+            Reply::Error(text) => bail!(ErrorReply::new(text)),
             reply => Ok(reply),
         }
     }
@@ -245,12 +245,12 @@ impl Client {
     }
 
     /// Lowers the size limit for replies. Call this only while no reply is outstanding, because it resets the decoder.
-    pub(crate) fn set_reply_bytes_max(&mut self, reply_bytes_max: usize) {
+    pub fn set_reply_bytes_max(&mut self, reply_bytes_max: usize) {
         self.decoder = ReplyDecoder::new(ReplyLimits { reply_bytes_max });
     }
 
     /// Reads the next reply. Streams a bulk string of any length to `take`, and returns `None`. Returns any other reply whole.
-    pub(crate) fn read_reply_in_chunks(
+    pub fn read_reply_in_chunks(
         &mut self,
         take: &mut dyn FnMut(&[u8]) -> anyhow::Result<()>,
     ) -> anyhow::Result<Option<Reply>> {
@@ -287,7 +287,7 @@ impl Client {
         let read = self.stream.read(&mut self.input[old..]);
         self.input.truncate(old + read.as_ref().map_or(0, |count| *count));
         match read {
-            Ok(0) => bail!(CONNECTION_CLOSED_ERROR),
+            Ok(0) => bail!(ConnectionClosed),
             Ok(_) => Ok(()),
             Err(error) if matches!(error.kind(), ErrorKind::WouldBlock | ErrorKind::TimedOut) => {
                 bail!("no reply in time")

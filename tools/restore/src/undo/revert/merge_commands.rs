@@ -5,9 +5,9 @@
 use anyhow::{Context as _, bail};
 use bytes::Bytes;
 use dstore_rdb::{Element, ElementId, ScoreText, StreamEntry, StreamId, StreamPart, TimeSeriesValue};
+use dstore_resp_client::reply::{parse_array, parse_integer, parse_string};
 use dstore_transfer::command::{Command, Key};
 use dstore_transfer::pieces::CommandSink;
-use dstore_transfer::reply::{parse_array, parse_integer, parse_string};
 use dstore_transfer::types::time_series::{SeriesReader, reader_of_backup};
 
 use super::UndoSource;
