@@ -38,8 +38,17 @@ pub enum RdbError {
         /// Of the file.
         version: u16,
     },
-    /// Not the beginning of a file that is known here.
-    #[error("neither REDIS0001 to REDIS0014 nor VALKEY080 or VALKEY081")]
+    /// A value of a type that Redis, Valkey or KeyDB has, and DSTORE lacks.
+    #[error("values of the type {0} are not supported")]
+    ForeignType(ModuleName),
+    /// A module's value in a version that cannot be read.
+    #[error("{0} is not supported")]
+    UnknownEncoding(ModuleEncoding),
+    /// Something valid that DSTORE cannot hold.
+    #[error("{0} is not supported")]
+    Unsupported(&'static str),
+    /// Not the beginning of a file of Redis or Valkey, or not their version in a payload.
+    #[error("neither REDIS0001 to REDIS0079 nor VALKEY080 to VALKEY999")]
     Version,
     /// The checksum is another than that of the bytes.
     #[error("the checksum is wrong: the bytes have changed since they were written")]
@@ -47,6 +56,25 @@ pub enum RdbError {
     /// What has to be written has no form in the dialect that was chosen.
     #[error("{0}")]
     Unwritable(&'static str),
+}
+
+/// The type of a module's value, and the version of its encoding.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct ModuleEncoding {
+    /// The type.
+    pub name: ModuleName,
+    /// The version, which the module counts itself.
+    pub version: u16,
+}
+
+impl fmt::Display for ModuleEncoding {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let writer = match (self.name, self.version) {
+            (ModuleName::TIME_SERIES, ..6) => " (RedisTimeSeries 1.6 or earlier)",
+            _ => "",
+        };
+        write!(f, "encoding version {} of {}{writer}", self.version, self.name)
+    }
 }
 
 /// The characters of a [`ModuleName`].
@@ -81,6 +109,14 @@ impl ModuleName {
     pub const TIME_SERIES: ModuleName = ModuleName(*b"TSDB-TYPE");
     /// Stands for the arrays of Redis 8.8, which are passed over like the values of modules.
     pub const ARRAY: ModuleName = ModuleName(*b"array    ");
+    /// Stands for the bitmaps of Redis 8.12 that are longer than a string may be.
+    pub const BITMAP: ModuleName = ModuleName(*b"bitmap   ");
+    /// Stands for the rate limiters of Redis 8.12.
+    pub const GCRA: ModuleName = ModuleName(*b"GCRA     ");
+    /// Stands for the path hashes of Valkey 9.2.
+    pub const PATH_HASH: ModuleName = ModuleName(*b"path hash");
+    /// Stands for the cron jobs of KeyDB.
+    pub const CRON_JOB: ModuleName = ModuleName(*b"cron job ");
 
     /// The name of another module's type. None unless it has only ASCII letters, digits, `-` and `_`.
     ///

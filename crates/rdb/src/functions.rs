@@ -9,7 +9,7 @@ use crate::crc64;
 use crate::error::RdbError;
 use crate::listpack::Entry;
 use crate::payload::seal_payload;
-use crate::value::is_known;
+use crate::value::is_version;
 
 /// What stands before each library.
 const FUNCTION: u8 = 0xf5;
@@ -28,11 +28,11 @@ pub fn dump_functions<'a>(texts: impl Iterator<Item = &'a [u8]>) -> Vec<u8> {
 /// The libraries in a payload, of which none may be longer than `string_bytes_max`.
 ///
 /// # Errors
-/// The payload is damaged, of an unknown version, or holds something else.
+/// The payload is damaged, has no RDB version, or holds something else.
 pub fn functions_in(payload: &[u8], string_bytes_max: usize) -> Result<Vec<Vec<u8>>, RdbError> {
     let (signed, checksum) = payload.split_last_chunk::<8>().ok_or(RdbError::Checksum)?;
     let (body, version) = signed.split_last_chunk::<2>().ok_or(RdbError::Checksum)?;
-    if !is_known(u16::from_le_bytes(*version)) {
+    if !is_version(u16::from_le_bytes(*version)) {
         return Err(RdbError::Version);
     }
     if crc64::checksum(0, signed).to_le_bytes() != *checksum {

@@ -49,8 +49,8 @@ mod vector_set;
 pub use array_payload::ArrayWriter;
 pub use downgrade::downgrade_for_redis_7_0;
 pub use element_id::ElementId;
-pub use error::{ModuleName, RdbError};
-pub use file::{Event, FileReader, FileWriter};
+pub use error::{ModuleEncoding, ModuleName, RdbError};
+pub use file::{Event, FileReader, FileWriter, Omission};
 pub use functions::{dump_functions, functions_in};
 pub use hash::{REDIS_FIELD_DEADLINE_MS_MAX, has_field_deadlines, rewrite_hash};
 pub use integer::{Decimal, parse_i64};
@@ -72,8 +72,9 @@ pub use time_series::{
     SeriesOptions, TimeSeriesValue,
 };
 pub use value::{
-    ArrayHeader, ArrayPart, ArrayReader, Dialect, Element, Fields, Kind, Packing, Shape, StreamEntry, StreamExtras,
-    StreamId, StreamNode, StreamNodeBuf, StreamPart, StreamProducer, ValueWriter, array_float, array_float_text,
+    ArrayHeader, ArrayPart, ArrayReader, Dialect, Element, Fields, Kind, Packing, REDIS_VERSION_MAX, Shape,
+    StreamEntry, StreamExtras, StreamId, StreamNode, StreamNodeBuf, StreamPart, StreamProducer, ValueWriter,
+    array_float, array_float_text,
 };
 pub use vector_set::{
     VectorEncoding, VectorSetElement, VectorSetHeader, VectorSetLink, VectorSetReader, VectorSetWriter,

@@ -7,7 +7,7 @@
 //! Only the module gives the parts a meaning. Beside the keys, the first part is 1 if the data stands before them, and 2 if behind them.
 
 use crate::codec::{Input, Stop, write_length, write_string};
-use crate::error::{ModuleName, RdbError};
+use crate::error::{ModuleEncoding, ModuleName, RdbError};
 use crate::payload::seal_payload;
 
 /// The RDB type of a module's value.
@@ -59,6 +59,11 @@ impl<'a> ModuleParts<'a> {
     /// The version of its encoding.
     pub fn version(&self) -> u16 {
         self.id as u16 & VERSION_MASK
+    }
+
+    /// The name and the version.
+    pub fn encoding(&self) -> ModuleEncoding {
+        ModuleEncoding { name: self.name(), version: self.version() }
     }
 
     /// The next part as an integer. A negative one is in two's complement.

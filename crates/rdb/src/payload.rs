@@ -7,7 +7,7 @@
 use crate::codec::{Input, Stop, write_string};
 use crate::crc64;
 use crate::error::RdbError;
-use crate::value::{Element, Kind, StreamExtras, ValueReader, is_known};
+use crate::value::{Element, Kind, StreamExtras, ValueReader, is_version};
 
 /// Version and checksum.
 pub(crate) const FOOTER_BYTES: usize = 10;
@@ -25,14 +25,14 @@ impl<'a> PayloadReader<'a> {
         let (signed, checksum) = payload.split_last_chunk::<8>().ok_or(RdbError::Checksum)?;
         let (body, version) = signed.split_last_chunk::<2>().ok_or(RdbError::Checksum)?;
         let version = u16::from_le_bytes(*version);
-        if !is_known(version) {
+        if !is_version(version) {
             return Err(RdbError::Version);
         }
         if crc64::checksum(0, signed).to_le_bytes() != *checksum {
             return Err(RdbError::Checksum);
         }
         let (number, bytes) = body.split_first().ok_or(RdbError::Cut)?;
-        let value = ValueReader::new(*number, version)?;
+        let value = ValueReader::new(*number, version, true)?;
         Ok(PayloadReader { input: Input { bytes, string_bytes_max }, value })
     }
 

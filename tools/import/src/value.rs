@@ -4,7 +4,8 @@ use std::path::Path;
 
 use anyhow::bail;
 use dstore_rdb::{
-    ArrayReader, Element, Event, FileReader, Kind, ModuleName, RdbError, StreamPart, VectorSetReader, seal_payload,
+    ArrayReader, Element, Event, FileReader, Kind, ModuleName, ModuleParts, RdbError, StreamPart, VectorSetReader,
+    seal_payload,
 };
 use dstore_transfer::command::{Command, Key};
 use dstore_transfer::module_value;
@@ -64,8 +65,24 @@ pub(crate) struct PendingRdbValue<'a> {
 
 impl PendingRdbValue<'_> {
     /// Reads the value from `reader`, which must be set to retain the value's raw bytes. For a small value, returns a RESTORE command. For
-    /// a large value, sends the commands that build it to `output` instead.
+    /// a large value, sends the commands that build it to `output` instead. Reports what the RDB holds about the key and the cluster lacks.
     pub(crate) fn convert_to_write_commands(
+        &self,
+        reader: &mut FileReader,
+        feed: &mut RdbFeeder<'_>,
+        output: &mut dyn LargeValueSink,
+    ) -> anyhow::Result<Option<Command>> {
+        let command = self.convert_value(reader, feed, output)?;
+        for omission in reader.omissions() {
+            output
+                .applier()
+                .report()
+                .report_uncopied_data(&format!("{}: the cluster cannot keep {omission}", self.key));
+        }
+        Ok(command)
+    }
+
+    fn convert_value(
         &self,
         reader: &mut FileReader,
         feed: &mut RdbFeeder<'_>,
@@ -93,6 +110,9 @@ impl PendingRdbValue<'_> {
                     *reader.value_bytes() = Vec::new();
                     output.put(command)?;
                     is_set = true;
+                }
+                Some(Event::Element(Element::Module(name))) => {
+                    return self.skip_value_and_report(unsupported_module_message(name), reader, feed, output);
                 }
                 Some(Event::Element(element)) => bytes += size_of_element(element),
                 Some(_) => break,
@@ -166,6 +186,9 @@ impl PendingRdbValue<'_> {
             }
             Some(_) => self.restore_command_for_rdb_value(payload, output).map(Some),
             None => {
+                if module_value::starts_supported_module_value(&payload, output.applier().string_bytes_max()) {
+                    why = format!("{why}: it has {}", ModuleParts::of_value(&payload, 0)?.encoding());
+                }
                 output.refuse(self.key, &why);
                 Ok(None)
             }
@@ -353,6 +376,7 @@ fn unsupported_module_message(name: ModuleName) -> String {
         ModuleName::SUGGESTIONS => "its suggestions are too many, or have an unknown encoding".to_owned(),
         ModuleName::VECTOR_SET => "it is a vector set in an unknown encoding".to_owned(),
         ModuleName::TIME_SERIES => "it is a time series that is too large, or has an unknown encoding".to_owned(),
+        ModuleName::BITMAP => "it is a bitmap that is longer than a string may be".to_owned(),
         _ if name.is_sketch() => {
             format!("it is a sketch of the type {name} that is too large, or has an unknown encoding")
         }

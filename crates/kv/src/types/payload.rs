@@ -85,6 +85,13 @@ pub(super) fn refuse(error: RdbError) -> Stop {
     match error {
         RdbError::Version | RdbError::Checksum => Stop::error(BAD_PAYLOAD),
         RdbError::TooLong(_) => Stop::from(OwnError::ValueSize),
+        // In the versions that Redis 8.8 reads, an unknown type is damage, and gets Redis's error.
+        RdbError::ForeignType(_)
+        | RdbError::UnknownEncoding(_)
+        | RdbError::Unsupported(_)
+        | RdbError::UnknownType { version: 15.., .. } => {
+            Stop::own(OwnError::Unsupported, format!("{}: {error}", errors::BAD_FORMAT))
+        }
         _ => Stop::error(errors::BAD_FORMAT),
     }
 }

@@ -15,12 +15,19 @@
 //!       F7 | module id | 2 | when | parts              what a module keeps beside the keys
 //!       F4 | slot | keys | keys that expire            how many a slot of a cluster has
 //!       F3 | string: job | n | (first | last) ...      Valkey: slots that were moving to the node
+//!       F3 | n | (class u32 | parts) ...               Redis: what modules attach to the next key
+//!       F2 | id | n | string ...                       Redis: the names of a hash template
+//!       F1                                             Redis: the next key is never evicted
 //!       type | string: key | value                     see `value/mod.rs`
 //! ```
+//!
+//! KeyDB writes the deadline of a field or member behind its key's value, as two parts FA: `keydb-subexpire-key` and `keydb-subexpire-when`.
 
+mod omission;
 mod part;
 mod read;
 mod write;
 
+pub use self::omission::Omission;
 pub use self::read::{Event, FileReader};
 pub use self::write::FileWriter;

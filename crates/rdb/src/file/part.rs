@@ -2,6 +2,12 @@
 
 /// Lower numbers are types of values.
 pub(super) const TYPES_END: u8 = 0xF1;
+/// From version 17 of Redis on.
+pub(super) const NO_EVICTION: u8 = 0xF1;
+/// From version 15 of Redis on.
+pub(super) const HASH_TEMPLATE: u8 = 0xF2;
+/// From version 13 of Redis on.
+pub(super) const KEY_METADATA: u8 = 0xF3;
 /// Only in Valkey's versions.
 pub(super) const SLOT_IMPORT: u8 = 0xF3;
 pub(super) const SLOT: u8 = 0xF4;

@@ -1,19 +1,24 @@
 //! [`FileReader`]: bytes in, events out.
 
-use super::part;
-use crate::codec::{Input, Stop};
+use super::{Omission, part};
+use crate::codec::{Input, Stop, write_length, write_string};
 use crate::crc64;
 use crate::error::{ModuleName, RdbError};
 use crate::listpack::Entry;
-use crate::value::{Element, Kind, ModuleReader, StreamExtras, VALKEY_VERSION_MIN, ValueReader, is_known};
+use crate::value::{
+    Element, KEYDB_VERSION, Kind, ModuleReader, StreamExtras, Templates, VALKEY_VERSION_MIN, ValueReader, is_version,
+    pass_module_part,
+};
 
 /// A cluster has so many slots.
 const SLOT_RANGES_MAX: u64 = 16384;
+/// What follows a value in a file of KeyDB if a field or member has a deadline. So short a string is never compressed.
+const KEYDB_DEADLINE: &[u8] = b"\xFA\x13keydb-subexpire-key";
 
 /// What a file tells. A key is followed by the elements of its value, and those by [`Event::ValueEnd`].
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub enum Event<'a> {
-    /// The version in the file's first bytes: 1 to 14 of Redis, 80 and 81 of Valkey.
+    /// The version in the file's first bytes: up to 79 of Redis, from 80 on of Valkey.
     Version(u16),
     /// Something about the file: `redis-ver`, `ctime`, and in what a replica gets `repl-id`, `repl-offset`, `repl-stream-db`.
     /// `slot-import` names a job that was moving slots to this node of a Valkey cluster.
@@ -71,7 +76,8 @@ pub enum Event<'a> {
 /// panic!("the file is cut");
 /// ```
 ///
-/// It keeps what was fed and not read: at most one piece, one string, and the string that is unpacked from that.
+/// It keeps what was fed and not read: at most one piece, one string, and the string that is unpacked from that. It also keeps the file's
+/// hash templates.
 #[derive(Debug)]
 pub struct FileReader {
     buffer: Vec<u8>,
@@ -91,6 +97,11 @@ pub struct FileReader {
     keeps_module_data: bool,
     /// The bytes of a module's data so far, unless they are not kept or too many.
     module_data: Option<Vec<u8>>,
+    templates: Templates,
+    /// Whether [`KEYDB_DEADLINE`] can follow a value.
+    may_be_keydb: bool,
+    /// Those of the current key, or of the next one between two keys.
+    omissions: Vec<Omission>,
 }
 
 #[derive(Debug)]
@@ -119,6 +130,9 @@ impl FileReader {
             value_bytes: None,
             keeps_module_data: false,
             module_data: None,
+            templates: Templates::default(),
+            may_be_keydb: false,
+            omissions: Vec::new(),
         }
     }
 
@@ -128,7 +142,7 @@ impl FileReader {
         let (number, value) = kept.split_first().ok_or(RdbError::Cut)?;
         let mut reader = FileReader::new(string_bytes_max);
         reader.version = version;
-        reader.state = State::Value(ValueReader::new(*number, version)?);
+        reader.state = State::Value(ValueReader::new(*number, version, false)?);
         reader.feed(value);
         Ok(reader)
     }
@@ -139,7 +153,7 @@ impl FileReader {
     }
 
     /// The kept bytes of the current value, up to the last event: its type, then its encoding, as in a DUMP payload. The caller may take
-    /// them; then only what follows is kept.
+    /// them; then only what follows is kept. A hash with a template, and a set whose members may expire, are kept as plain ones.
     pub fn value_bytes(&mut self) -> &mut Vec<u8> {
         self.value_bytes.get_or_insert_default()
     }
@@ -164,6 +178,12 @@ impl FileReader {
     /// What was collected, right after [`Event::ValueEnd`]. None if the type has no extras.
     pub fn take_stream_extras(&mut self) -> Option<StreamExtras> {
         if let State::Value(value) = &mut self.state { value.stream()?.take_extras() } else { None }
+    }
+
+    /// What the file holds about the current key and the events lack, right after [`Event::ValueEnd`].
+    pub fn omissions(&self) -> impl Iterator<Item = Omission> {
+        let has_deadlines = matches!(&self.state, State::Value(value) if value.has_member_deadlines());
+        self.omissions.iter().copied().chain(has_deadlines.then_some(Omission::MemberDeadlines))
     }
 
     /// Gives it the next bytes of the file. Nothing is looked at before [`FileReader::next`].
@@ -219,8 +239,9 @@ impl FileReader {
         };
         let version = digits.filter(|digits| digits.iter().all(u8::is_ascii_digit));
         let version = version.and_then(|digits| str::from_utf8(digits).ok()?.parse().ok());
-        let version = version.filter(|version| versions.contains(version) && is_known(*version));
+        let version = version.filter(|version| versions.contains(version) && is_version(*version));
         self.version = version.ok_or(RdbError::Version)?;
+        self.may_be_keydb = self.version == KEYDB_VERSION;
         advance(&self.buffer, &mut self.read, &mut self.checksum, left);
         Ok(Event::Version(self.version))
     }
@@ -229,12 +250,15 @@ impl FileReader {
     fn pass_over(&mut self) -> Result<bool, Stop> {
         if self.is_value_over {
             (self.state, self.is_value_over) = (State::Parts, false);
+            self.omissions.clear();
         }
         if !matches!(self.state, State::Parts) {
             return Ok(false);
         }
-        let mut input = self.input();
-        let (mut deadline_ms, mut state) = (self.deadline_ms, State::Parts);
+        let mut input = Input { bytes: &self.buffer[self.read..], string_bytes_max: self.string_bytes_max };
+        let (mut deadline_ms, mut state, mut omission) = (self.deadline_ms, State::Parts, None);
+        let version = self.version;
+        let is_redis_from = |first| (first..VALKEY_VERSION_MIN).contains(&version);
         match input.byte()? {
             part::DEADLINE_MS => deadline_ms = Some(i64::from_le_bytes(input.array()?)),
             part::DEADLINE_S => deadline_ms = Some(i64::from(i32::from_le_bytes(input.array()?)) * 1000),
@@ -243,8 +267,13 @@ impl FileReader {
             part::SLOT => drop((input.length()?, input.length()?, input.length()?)),
             part::MODULE => state = State::Module(ModuleReader::default()),
             part::END => state = State::Checksum,
+            part::NO_EVICTION if is_redis_from(17) => omission = Some(Omission::NoEviction),
+            part::HASH_TEMPLATE if is_redis_from(15) => self.templates.define(&mut input)?,
+            part::KEY_METADATA if is_redis_from(13) => omission = pass_key_metadata(&mut input)?,
             _ => return Ok(false),
         }
+        omission.take_if(|omission| self.omissions.contains(omission));
+        self.omissions.extend(omission);
         let left = input.bytes.len();
         self.module_data = (self.keeps_module_data && matches!(state, State::Module(_))).then(Vec::new);
         (self.deadline_ms, self.state) = (deadline_ms, state);
@@ -272,13 +301,13 @@ impl FileReader {
                 Event::About { name: Entry::Bytes(b"slot-import"), value: job.unpack(first_scratch)? }
             }
             number if number < part::TYPES_END => {
-                let value = ValueReader::new(number, self.version)?;
+                let value = ValueReader::new(number, self.version, false)?;
                 let (key, kind) = (input.string()?.unpack(first_scratch)?, value.kind());
-                self.state = State::Value(value);
                 if let Some(kept) = &mut self.value_bytes {
                     kept.clear();
                     kept.push(number);
                 }
+                self.state = State::Value(value);
                 Event::Key { key, kind, deadline_ms: self.deadline_ms.take() }
             }
             number => return Err(RdbError::UnknownPart { number, version: self.version }.into()),
@@ -291,18 +320,35 @@ impl FileReader {
     fn read_value(&mut self) -> Result<Event<'_>, Stop> {
         let mut input = Input { bytes: &self.buffer[self.read..], string_bytes_max: self.string_bytes_max };
         let kept = if matches!(self.state, State::Value(_)) { &mut self.value_bytes } else { &mut self.module_data };
+        let (mut is_rewritten, mut may_have_keydb_deadlines) = (false, false);
         let event = match &mut self.state {
-            State::Value(value) => value.poll(&mut input).map(|element| element.map(Event::Element)),
+            State::Value(value) => {
+                is_rewritten = value.plain_type().is_some();
+                may_have_keydb_deadlines =
+                    self.may_be_keydb && matches!(value.kind(), Kind::Hash | Kind::Set | Kind::SortedSet);
+                let element = match is_rewritten {
+                    true => poll_as_plain(value, &mut input, &self.templates, kept.as_mut()),
+                    false => value.poll(&mut input),
+                };
+                element.map(|element| element.map(Event::Element))
+            }
             State::Module(data) => data.poll(&mut input).map(|name| name.map(Event::ModuleData)),
             _ => Ok(None),
         };
         // What was passed over is read, whether it came to an event or not.
-        if let Some(kept) = kept {
+        if let Some(kept) = kept.as_mut().filter(|_| !is_rewritten) {
             kept.extend_from_slice(&self.buffer[self.read..self.buffer.len() - input.bytes.len()]);
         }
         self.module_data.take_if(|kept| kept.len() > self.string_bytes_max);
         advance(&self.buffer, &mut self.read, &mut self.checksum, input.bytes.len());
         let event = event?;
+        if event.is_none() && may_have_keydb_deadlines {
+            if input.bytes.starts_with(KEYDB_DEADLINE) {
+                self.omissions.push(Omission::KeyDbDeadlines);
+            } else if KEYDB_DEADLINE.starts_with(input.bytes) {
+                return Err(Stop::More);
+            }
+        }
         self.is_value_over = matches!(event, None | Some(Event::ModuleData(_)));
         Ok(event.unwrap_or(Event::ValueEnd))
     }
@@ -319,6 +365,48 @@ impl FileReader {
         self.state = State::End;
         Ok(Event::End)
     }
+}
+
+/// Reads the next element, and appends it to `kept` in the encoding of [`ValueReader::plain_type`].
+fn poll_as_plain<'a, 'i: 'a>(
+    value: &'a mut ValueReader,
+    input: &mut Input<'i>,
+    templates: &Templates,
+    kept: Option<&mut Vec<u8>>,
+) -> Result<Option<Element<'a>>, Stop> {
+    let len = value.begin(input, templates)?;
+    let Some(kept) = kept else { return value.poll(input) };
+    if let Some(len) = len {
+        // So far only the type was kept.
+        kept.clear();
+        kept.extend(value.plain_type());
+        write_length(kept, len);
+    }
+    let element = value.poll(input)?;
+    if let Some(Element::Member(first) | Element::Field { name: first, .. }) = element {
+        write_string(kept, first);
+    }
+    if let Some(Element::Field { value, .. }) = element {
+        write_string(kept, value);
+    }
+    Ok(element)
+}
+
+/// Passes over what modules have attached to a key. Together that may be as long as one string.
+fn pass_key_metadata(input: &mut Input<'_>) -> Result<Option<Omission>, Stop> {
+    let (bytes_before, classes) = (input.bytes.len(), input.length()?);
+    for _ in 0..classes {
+        input.array::<4>()?;
+        let mut has_more = true;
+        while has_more {
+            has_more = pass_module_part(input)?;
+            let bytes = bytes_before - input.bytes.len();
+            if bytes > input.string_bytes_max {
+                return Err(RdbError::TooLong(bytes as u64).into());
+            }
+        }
+    }
+    Ok((classes > 0).then_some(Omission::ModuleMetadata))
 }
 
 /// Takes what was read, all but the last `left` bytes, into the checksum.

@@ -56,7 +56,7 @@ impl SketchValue {
             (ModuleName::COUNT_MIN, 0) => SketchValue::CountMin(CountMinValue::read(&mut parts)?),
             (ModuleName::TOP_K, 0) => SketchValue::TopK(TopKValue::read(&mut parts)?),
             (ModuleName::T_DIGEST, 0) => SketchValue::TDigest(TDigestValue::read(&mut parts)?),
-            _ => return Err(RdbError::Malformed("a sketch in an unknown encoding")),
+            _ => return Err(RdbError::UnknownEncoding(parts.encoding())),
         };
         parts.end().map(|()| sketch)
     }

@@ -19,7 +19,7 @@ use crate::module::{ModuleParts, ModuleWriter};
 
 /// The version of the encoding that is written. It is the first with the ignored time and difference.
 const VERSION: u16 = 8;
-/// The versions that are read. A value of a later one is accepted only if all its parts are those of [`VERSION`].
+/// The versions that are read, from that of RedisTimeSeries 1.8.0 on. A value of a later one is accepted only if all its parts are those of [`VERSION`].
 const VERSIONS_READ: RangeInclusive<u16> = 6..=9;
 
 const UNCOMPRESSED: u64 = 1;
@@ -181,7 +181,7 @@ impl TimeSeriesValue {
     pub fn decode(value: &[u8], string_bytes_max: usize) -> Result<TimeSeriesValue, RdbError> {
         let mut parts = ModuleParts::of_value(value, string_bytes_max)?;
         if parts.name() != ModuleName::TIME_SERIES || !VERSIONS_READ.contains(&parts.version()) {
-            return Err(RdbError::Malformed("a time series in an unknown encoding"));
+            return Err(RdbError::UnknownEncoding(parts.encoding()));
         }
         let mut series = TimeSeriesValue { name: parts.string()?, ..TimeSeriesValue::default() };
         let [retention_ms, chunk_bytes, encoding, _last_ms] = parts.integers()?;

@@ -4,6 +4,9 @@ use super::INVALID;
 use crate::error::RdbError;
 use crate::module::{ModuleParts, ModuleWriter};
 
+/// Before this version of the encoding, the state of `sum`, `last` and `count` ends with a flag, as that of `first` does.
+const NO_FLAG_VERSION: u16 = 7;
+
 /// How the samples of a bucket become one value. The numbers are those of Redis.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(u8)]
@@ -168,6 +171,11 @@ impl CompactionRule {
 
 fn read_partial(aggregator: Aggregator, parts: &mut ModuleParts<'_>) -> Result<PartialAggregate, RdbError> {
     let one = PartialAggregate { count: 1, value: parts.double()?, ..PartialAggregate::default() };
+    if parts.version() < NO_FLAG_VERSION && matches!(aggregator, Aggregator::Sum | Aggregator::Last | Aggregator::Count)
+    {
+        // The rule's open bucket already tells whether there is a sample.
+        parts.integer()?;
+    }
     Ok(match aggregator {
         Aggregator::Sum | Aggregator::Last => one,
         Aggregator::Min => PartialAggregate { value: parts.double()?, ..one },

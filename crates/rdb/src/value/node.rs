@@ -13,13 +13,14 @@
 
 use std::cmp::Ordering;
 
+use crate::codec::{Input, Stop};
 use crate::error::RdbError;
 use crate::intset::Intset;
 use crate::listpack::edit::ListpackBuf;
 use crate::listpack::{Entry, Listpack};
 
 /// Longest packed collection that is taken. Redis makes them some KiB long. In the form of a listpack it grows by less than three times.
-const NODE_BYTES_MAX: usize = ListpackBuf::BYTES_MAX / 4;
+pub(super) const NODE_BYTES_MAX: usize = ListpackBuf::BYTES_MAX / 4;
 
 /// The form of a packed collection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -45,6 +46,11 @@ impl Packed {
             Packed::Intset => Ok(Intset::check(bytes)?.iter().collect()),
         }
     }
+}
+
+/// Reads a string that holds a listpack.
+pub(super) fn read_listpack(input: &mut Input<'_>) -> Result<ListpackBuf, Stop> {
+    Ok(Packed::Listpack.read(&input.string()?.unpack(&mut Vec::new())?.text())?)
 }
 
 fn read_ziplist(bytes: &[u8]) -> Option<ListpackBuf> {

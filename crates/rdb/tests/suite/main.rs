@@ -6,6 +6,7 @@
 #![allow(clippy::unwrap_used)]
 
 mod hostile;
+mod newer;
 mod payloads;
 mod servers;
 

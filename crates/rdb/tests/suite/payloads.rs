@@ -171,13 +171,14 @@ fn a_damaged_file_is_refused_at_its_checksum_at_the_latest() {
 #[test]
 fn what_is_unknown_is_named() {
     let error = |bytes: &[u8]| events(bytes, bytes.len()).unwrap_err().to_string();
-    assert_eq!(error(b"REDIS0015"), RdbError::Version.to_string());
-    assert_eq!(error(b"VALKEY082"), RdbError::Version.to_string());
+    assert_eq!(error(b"REDIS0080"), RdbError::Version.to_string());
+    assert_eq!(error(b"REDIS0000"), RdbError::Version.to_string());
     assert_eq!(error(b"VALKEY011"), RdbError::Version.to_string());
     assert_eq!(error(b"MONKEY011"), RdbError::Version.to_string());
     assert_eq!(error(b"REDIS0014\x1D\x01k"), "values of type 29 are unknown (RDB version 14)");
     assert_eq!(error(b"REDIS0011\x16\x01k"), "values of type 22 are unknown (RDB version 11)");
-    assert_eq!(error(b"REDIS0013\xF3"), "parts of kind 243 are unknown (RDB version 13)");
+    assert_eq!(error(b"REDIS0012\xF3"), "parts of kind 243 are unknown (RDB version 12)");
+    assert_eq!(error(b"REDIS0018\xF6"), "parts of kind 246 are unknown (RDB version 18)");
 }
 
 #[test]

@@ -129,6 +129,58 @@ fn values_of_other_types_are_named_and_skipped() {
 }
 
 #[test]
+fn files_and_payloads_of_later_versions_load() {
+    let pair = Pair::new("later", &[], &SMALL);
+    // A template with two hashes, of which one is written in pieces; a bitmap; and a set in which no member expires.
+    let long = [&b"\x80\0\x09\0\0"[..], &[b'x'; 9 << 16]].concat();
+    let rdb = [
+        &b"REDIS0017\xF2\0\x02\x01a\x01b\xFE\0\0\x01k\x01v\x20\x01h\0\x01x\x01y\x20\x05large\0"[..],
+        &long,
+        b"\x01z\x21\x04bits\x02\x1E\x01\0\0\0\0\0\0\0\0\0\0\0\x3A\x30\0\0\x01\0\0\0\0\0\0\0\x10\0\0\0\x09\0",
+        b"\x23\x01s\0\0\0\0\0\0\0\0\x01\0\x01m\xFF\0\0\0\0\0\0\0\0",
+    ];
+    let mut file = rdb.concat();
+    let mut payload = b"\x1F\x01\x01\x01f\x01w".to_vec();
+    dstore_rdb::seal_payload(&mut payload, 15);
+    dstore_testkit::client::pack(&mut file, &[&b"RESTORE"[..], b"restored", b"0", &payload]);
+    fs::write(pair.file("file"), file).unwrap();
+    import(&pair, "file", 0);
+    assert_eq!(pair.node("GET k; HMGET h a b; HSTRLEN large a; HGET large b; HGET restored f"), "v x y 589824 z w");
+    assert_eq!(pair.node("BITPOS bits 1; STRLEN bits; SMEMBERS s"), "9 2 m");
+}
+
+#[test]
+fn what_the_cluster_cannot_keep_of_a_key_is_named() {
+    let pair = Pair::new("omitted", &[], &[]);
+    let series = dstore_rdb::ModuleWriter::new(dstore_rdb::ModuleName::TIME_SERIES, 4).finish();
+    let keydb = b"REDIS0009\x04\x01a\x01\x01f\x01v\xFA\x13keydb-subexpire-key\x01f\xFA\x14keydb-subexpire-when\xC0\x05";
+    for (start, cause, count) in [
+        (&keydb[..], "a in database 0: the cluster cannot keep the deadlines that KeyDB", "2"),
+        (
+            b"REDIS0017\x23\x01a\x05\0\0\0\0\0\0\0\x01\x01\x01m",
+            "a in database 0: the cluster cannot keep the deadlines of its",
+            "2",
+        ),
+        (b"REDIS0017\xF1\0\x01a\x01v", "a in database 0: the cluster cannot keep its protection from eviction", "2"),
+        (b"REDIS0017\x24\x01a\x05", "a in database 0: the cluster has no values of the type GCRA", "1"),
+        (
+            b"REDIS0016\x21\x01a\x81\0\0\x01\0\0\0\0\0\x08\0\0\0\0\0\0\0\0",
+            "a in database 0: it is a bitmap that is longer",
+            "1",
+        ),
+        (
+            &[b"REDIS0009\x07\x01a", &series[..]].concat(),
+            "version 4 of TSDB-TYPE (RedisTimeSeries 1.6 or earlier)",
+            "1",
+        ),
+    ] {
+        fs::write(pair.file("file"), [start, b"\0\x01k\x01v\xFF\0\0\0\0\0\0\0\0"].concat()).unwrap();
+        assert_has(&import(&pair, "file", 1), cause);
+        assert_eq!(pair.node("EXISTS a k"), count);
+    }
+}
+
+#[test]
 fn hostile_lengths_are_refused_before_their_bytes_come() {
     let pair = Pair::new("hostile", &[], &["--value-bytes-max", "64MiB"]);
     for (start, error) in [
