@@ -4,6 +4,8 @@
 //! one primary. No node redirects: a client with an old map gets right answers.
 //!
 //! A node that is cut off gives no map, so that libraries ask the next node of their list.
+//!
+//! With the setting `cluster-commands no`, the gateway answers [`DISABLED`] instead of calling [`answer`].
 
 use bytes::Bytes;
 use dstore_resp::{CommandId, HASH_SLOTS as SLOTS, Reply, hash_slot, help};
@@ -11,6 +13,9 @@ use dstore_resp::{CommandId, HASH_SLOTS as SLOTS, Reply, hash_slot, help};
 use super::topology::{Endpoint, Roles, id_of, text};
 use crate::reply::{OrError, fail, one_line};
 use crate::session::Client;
+
+/// What a single Redis answers to the commands of Redis Cluster.
+pub(crate) const DISABLED: &str = "ERR This instance has cluster support disabled";
 
 /// Answers a subcommand. `shard` is the cluster's id.
 pub(crate) fn answer(roles: &Roles, shard: u128, client: &Client, command: CommandId, args: &[Bytes]) -> OrError {
@@ -21,7 +26,7 @@ pub(crate) fn answer(roles: &Roles, shard: u128, client: &Client, command: Comma
     };
     Ok(match command {
         CommandId::ClusterKeySlot => Reply::Integer(hash_slot(&args[2]).into()),
-        _ if client.library.probes_for_cluster() => return fail("ERR This instance has cluster support disabled"),
+        _ if client.library.probes_for_cluster() => return fail(DISABLED),
         CommandId::ClusterMyId => text(id_of(roles.me)),
         CommandId::ClusterMyShardId => text(format!("{shard:040x}")),
         CommandId::ClusterSlots | CommandId::ClusterShards if roles.is_cut_off => {

@@ -3,6 +3,7 @@
 //! `default`. All other settings are fixed at the node's start; setting one to its current value is not an error.
 
 use bytes::Bytes;
+use dstore_kv::Shared;
 use dstore_resp::{Reply, glob_matches_nocase};
 use dstore_wire::Command;
 
@@ -10,6 +11,9 @@ use crate::auth::{Auth, settings_change};
 use crate::env::Env;
 use crate::reply::{OrError, SYNTAX, fail, one_line};
 use crate::settings::{Config, Settings};
+
+/// The first feature level at which every node follows `cluster-commands`.
+const CLUSTER_COMMANDS_LEVEL: u32 = 21;
 
 const IMMUTABLE: &str = "can't set immutable config";
 const HAS_PASSWORD: &str = "a node's settings have a password; remove it from the settings of all nodes first";
@@ -66,6 +70,15 @@ pub(crate) fn set(
     for (pair, (name, current)) in pairs.as_chunks::<2>().0.iter().zip(named) {
         if let Some(checked) = shared.set(&name, &pair[1]) {
             checked.map_err(|why| failed(&name, &why))?;
+            if name == Shared::CLUSTER_COMMANDS
+                && shared.refuses_cluster_commands
+                && env.node.feature_level() < CLUSTER_COMMANDS_LEVEL
+            {
+                return Err(failed(
+                    &name,
+                    "it works once the upgrade is final: run `dstore cluster upgrade --finalize`",
+                ));
+            }
             stored.push((name, pair[1].clone()));
         } else if let Some(checked) = config.set(&name, &pair[1]) {
             checked.map_err(|why| failed(&name, &why))?;

@@ -245,6 +245,11 @@ impl Gateway {
             CommandId::Sentinel if client.library == Library::StackExchange && !session.may_see_info() => {
                 return fail("ERR unknown command 'SENTINEL': StackExchange.Redis needs INFO to use a Sentinel");
             }
+            CommandId::Cluster | CommandId::ReadOnly | CommandId::ReadWrite | CommandId::Asking
+                if env.node.shared().refuses_cluster_commands =>
+            {
+                return fail(cluster::DISABLED);
+            }
             parent @ (CommandId::Cluster | CommandId::Sentinel) => {
                 let (roles, me) = (topology.roles(client, ranges), settings.identity());
                 if let Some(primary) = roles.usable_primary() {

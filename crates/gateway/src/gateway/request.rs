@@ -20,7 +20,7 @@ use super::once::check_fits_receipt;
 use super::stale_series::UNLIST_LEVEL;
 use crate::auth::{Gate, Refusal, may_be_guessing, redacted, restricted_user};
 use crate::commands::cursors::BLOCK_RETRY_INTERVAL;
-use crate::commands::{monitor, script_kill};
+use crate::commands::{cluster, monitor, script_kill};
 use crate::env::Env;
 use crate::pubsub::{Topic, TopicKind};
 use crate::reply::{NO_AUTH, OrError, fail};
@@ -199,6 +199,9 @@ impl Gateway {
         let Some(session) = self.sessions.get(id) else { return Err(Reply::Null) };
         let spec = resolve(args).or_else(|unknown| match dstore_resp::absent(args) {
             Some(_) if !session.is_authenticated() => fail(NO_AUTH),
+            Some(_) if args[0].eq_ignore_ascii_case(b"cluster") && env.node.shared().refuses_cluster_commands => {
+                fail(cluster::DISABLED)
+            }
             // Redis has this command: the error names an alternative.
             Some((name, why)) => {
                 fail(format!("ERR {} is not supported: {why}", name.replace('|', " ").to_ascii_uppercase()))

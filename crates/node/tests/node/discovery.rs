@@ -74,6 +74,34 @@ fn libraries_that_probe_the_server_find_the_mode_that_they_need() {
     }
 }
 
+#[test]
+fn one_setting_makes_the_commands_of_redis_cluster_fail_at_all_nodes() {
+    let (mut cluster, nodes @ [_, follower, _]) = start();
+    assert_has(&mut cluster, follower, "CONFIG GET cluster-commands", "yes");
+    assert_has(&mut cluster, follower, "CONFIG SET cluster-commands off", "'yes' or 'no'");
+    assert_has(&mut cluster, follower, "CONFIG SET cluster-commands no", "+OK");
+    for node in nodes {
+        let mut has = |request: &str, part: &str| assert_has(&mut cluster, node, request, part);
+        let subcommands = ["INFO", "SLOTS", "HELP", "KEYSLOT k", "COUNTKEYSINSLOT 1"].map(|it| format!("CLUSTER {it}"));
+        for request in subcommands.iter().map(String::as_str).chain(["READONLY", "READWRITE", "ASKING"]) {
+            has(request, "-ERR This instance has cluster support disabled");
+        }
+        has("CLUSTER NONSENSE", "unknown subcommand");
+        has("CONFIG GET cluster-commands", "$2 no");
+        has("INFO cluster", "cluster_enabled:0");
+        has("HELLO", "standalone");
+        has("SENTINEL CKQUORUM x", "+OK");
+    }
+    assert_has(&mut cluster, follower, "CONFIG SET cluster-commands yes|CLUSTER INFO", "cluster_state:ok");
+}
+
+#[test]
+fn cluster_commands_answer_until_the_upgrade_is_final() {
+    let mut cluster = Cluster::unsplit_of_three();
+    assert_has(&mut cluster, 1, "CONFIG SET cluster-commands no", "once the upgrade is final");
+    assert_has(&mut cluster, 1, "READONLY", "+OK");
+}
+
 const NOTIFY: &str = "HELLO 3|CLIENT MAINT_NOTIFICATIONS ON moving-endpoint-type internal-fqdn";
 
 #[test]

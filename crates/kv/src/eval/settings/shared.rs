@@ -42,6 +42,8 @@ pub struct Shared {
     pub protected_mode: Option<bool>,
     /// `order-by-key`: the users whose connections begin as after `KV.ORDER KEY`, separated by spaces; `*` for all.
     pub order_by_key: String,
+    /// `cluster-commands no`: CLUSTER, ASKING, READONLY and READWRITE fail, as on a single Redis.
+    pub refuses_cluster_commands: bool,
     /// The settings of search that were set, by the names of their records.
     pub search: BTreeMap<&'static str, String>,
     /// The settings for new time series.
@@ -58,7 +60,11 @@ pub struct Shared {
 
 impl Shared {
     /// The names of the settings of [`Shared::list`].
-    const BASIC_NAMES: [&str; 4] = ["notify-keyspace-events", "maxmemory", "maxmemory-policy", "acl-pubsub-default"];
+    const BASIC_NAMES: [&str; 5] =
+        ["notify-keyspace-events", "maxmemory", "maxmemory-policy", "acl-pubsub-default", Shared::CLUSTER_COMMANDS];
+
+    /// The name of the opposite of [`Shared::refuses_cluster_commands`].
+    pub const CLUSTER_COMMANDS: &str = "cluster-commands";
 
     /// The name of [`Shared::databases`].
     pub const DATABASES: &str = "databases";
@@ -201,13 +207,10 @@ impl Shared {
                 }
                 _ => Err("argument must be * or names of users, and at most 4096 bytes"),
             }),
-            "protected-mode" => Some(match value.to_ascii_lowercase().as_slice() {
-                word @ (b"yes" | b"no") => {
-                    self.protected_mode = Some(word == b"yes");
-                    Ok(())
-                }
-                _ => Err("argument must be 'yes' or 'no'"),
-            }),
+            "protected-mode" => Some(parse_yes_or_no(value).map(|is_on| self.protected_mode = Some(is_on))),
+            Shared::CLUSTER_COMMANDS => {
+                Some(parse_yes_or_no(value).map(|is_on| self.refuses_cluster_commands = !is_on))
+            }
             _ => None,
         }
     }
@@ -218,18 +221,32 @@ impl Shared {
             .map_or("", |setting| self.search.get(setting.record).map_or(setting.default, String::as_str))
     }
 
+    /// The name in CONFIG of a setting of search, by its name in FT.CONFIG and in the arguments of `loadmodule`.
+    pub fn search_setting_name(option: &str) -> Option<&'static str> {
+        SEARCH_SETTINGS.iter().find(|setting| setting.option.eq_ignore_ascii_case(option)).map(|setting| setting.name)
+    }
+
     /// All settings of search with their values, for CONFIG GET.
     pub fn list_search_settings(&self) -> impl Iterator<Item = (&'static str, String)> {
         SEARCH_SETTINGS.iter().map(|setting| (setting.name, self.search_setting(setting.name).to_owned()))
     }
 
     /// The basic settings with their values, for CONFIG GET.
-    pub fn list(&self) -> [(&'static str, String); 4] {
+    pub fn list(&self) -> [(&'static str, String); 5] {
         [
             ("notify-keyspace-events", self.events.text()),
             ("maxmemory", self.data_bytes_max.to_string()),
             ("maxmemory-policy", self.policy.name().to_owned()),
             ("acl-pubsub-default", if self.all_channels { "allchannels" } else { "resetchannels" }.to_owned()),
+            (Shared::CLUSTER_COMMANDS, if self.refuses_cluster_commands { "no" } else { "yes" }.to_owned()),
         ]
+    }
+}
+
+fn parse_yes_or_no(value: &[u8]) -> Result<bool, &'static str> {
+    match value.to_ascii_lowercase().as_slice() {
+        b"yes" => Ok(true),
+        b"no" => Ok(false),
+        _ => Err("argument must be 'yes' or 'no'"),
     }
 }
