@@ -8,6 +8,16 @@ use reqsign_aws_v4::{Profile, SharedConfig};
 use reqsign_core::Context;
 use ureq::http::Uri;
 
+/// The partitions of AWS that are not under `amazonaws.com`: the prefix of their regions, and their domain.
+const PARTITIONS: [(&str, &str); 6] = [
+    ("cn-", "amazonaws.com.cn"),
+    ("eusc-", "amazonaws.eu"),
+    ("us-iso-", "c2s.ic.gov"),
+    ("us-isob-", "sc2s.sgov.gov"),
+    ("eu-isoe-", "cloud.adc-e.uk"),
+    ("us-isof-", "csp.hci.ic.gov"),
+];
+
 /// The URL, region and CA bundle of a bucket.
 #[derive(Debug)]
 pub(super) struct Endpoint {
@@ -30,7 +40,8 @@ impl Endpoint {
         let (bucket, region) = (percent_encode(bucket), profile.region().unwrap_or("us-east-1").to_owned());
         let service = context.env_var("AWS_ENDPOINT_URL_S3").or_else(|| context.env_var("AWS_ENDPOINT_URL"));
         let service = service.or_else(|| s3_url_from_services_section(context, &profile));
-        let domain = if region.starts_with("cn-") { "amazonaws.com.cn" } else { "amazonaws.com" };
+        let partition = PARTITIONS.iter().find(|(prefix, _)| region.starts_with(prefix));
+        let domain = partition.map_or("amazonaws.com", |(_, domain)| domain);
         let url = match service.as_deref().or(profile.endpoint_url()) {
             Some(service) => {
                 let is_url = |uri: Uri| matches!(uri.scheme_str(), Some("http" | "https"));
@@ -81,6 +92,16 @@ mod tests {
         };
         assert_eq!(find("b", &[]).unwrap(), "https://b.s3.eu-west-1.amazonaws.com");
         assert_eq!(find("a.b", &[("AWS_REGION", "cn-north-1")]).unwrap(), "https://s3.cn-north-1.amazonaws.com.cn/a.b");
+        for (region, domain) in [
+            ("eusc-de-east-1", "amazonaws.eu"),
+            ("us-gov-west-1", "amazonaws.com"),
+            ("us-iso-east-1", "c2s.ic.gov"),
+            ("us-isob-east-1", "sc2s.sgov.gov"),
+            ("eu-isoe-west-1", "cloud.adc-e.uk"),
+            ("us-isof-south-1", "csp.hci.ic.gov"),
+        ] {
+            assert_eq!(find("b", &[("AWS_REGION", region)]).unwrap(), format!("https://b.s3.{region}.{domain}"));
+        }
         assert_eq!(find("b", &[("AWS_PROFILE", "own")]).unwrap(), "http://own.example/s3/b");
         assert_eq!(find("b", &[("AWS_PROFILE", "each")]).unwrap(), "http://s3.example/b");
         let both = [("AWS_PROFILE", "each"), ("AWS_ENDPOINT_URL", "http://set.example")];
