@@ -19,6 +19,7 @@ mod pod;
 mod redis_access;
 mod redis_conf;
 mod redis_directives;
+mod redis_modules;
 mod redis_values;
 mod row;
 mod settings;

@@ -6,11 +6,12 @@ use std::collections::BTreeSet;
 use std::path::Path;
 
 use anyhow::ensure;
-use dstore_kv::{TimeSeriesDefaults, Tuning};
+use dstore_kv::Tuning;
 use toml::{Table, Value};
 
 use super::redis_access::Access;
 use super::redis_directives::{Directives, memory};
+use super::redis_modules::ModuleSettings;
 use super::settings::CONVERSIONS;
 use super::size::ByteSize;
 
@@ -31,13 +32,9 @@ const OF_CLUSTER: &str = "maxmemory maxmemory-policy notify-keyspace-events acl-
 const OF_NODE: &str = "timeout slowlog-log-slower-than slowlog-max-len latency-monitor-threshold acllog-max-len";
 
 /// Directives, and what takes their place.
-const ADVICE: [(&str, &str); 8] = [
+const ADVICE: [(&str, &str); 7] = [
     ("save appendfsync", "every acknowledged write is on disk. For copies, use dstore backup or dstore export"),
     ("replicaof cluster-enabled", "nodes form a cluster with the settings peers and cluster_secret_file"),
-    (
-        "loadmodule",
-        "NOT in effect. JSON, search, time series and Bloom's types are built in, and other modules cannot be loaded",
-    ),
     ("tls-ciphers tls-ciphersuites", "NOT in effect. A node takes AES-GCM and ChaCha20, with forward secrecy"),
     ("tls-key-file-pass", "the key must have no password; openssl pkey removes it"),
     ("tls-ca-cert-dir", "put these certificates into one file, and name it in tls_ca_cert_file"),
@@ -89,6 +86,7 @@ impl RedisConf {
         conf.translate_data()?;
         conf.translate_access()?;
         conf.translate_limits()?;
+        conf.translate_modules();
         conf.explain_rest();
         Ok(conf)
     }
@@ -169,6 +167,15 @@ impl RedisConf {
         Ok(())
     }
 
+    fn translate_modules(&mut self) {
+        let ModuleSettings { values, notes, left_out } = ModuleSettings::translate(&mut self.directives);
+        let commands = values.iter().map(|(name, value)| format!("  redis-cli CONFIG SET {name} '{value}'")).collect();
+        // The commands of a live import or an append-only file depend on these, as a repeated sample does on its policy.
+        self.note_list("Run these once the cluster serves, before any import:", commands);
+        self.notes.extend(notes);
+        self.left_out.extend(left_out);
+    }
+
     fn explain_rest(&mut self) {
         let unmatched = self.directives.unmatched();
         self.left_out.extend((!unmatched.is_empty()).then(|| "include".to_owned()));
@@ -185,8 +192,7 @@ impl RedisConf {
         self.left_out.extend(present.iter().filter(|name| !OF_NODE.split(' ').any(|own| own == *name)).cloned());
         let tuned = present.iter().map(String::as_str).filter(|&name| Tuning::name_of(name) == Some(name));
         let command = |name| Some(format!("  redis-cli CONFIG SET {name} '{}'", self.directives.take_text(name)?));
-        let commands =
-            OF_CLUSTER.split(' ').chain(tuned).chain(TimeSeriesDefaults::NAMES).filter_map(command).collect();
+        let commands = OF_CLUSTER.split(' ').chain(tuned).filter_map(command).collect();
         self.note_list("Run these once the cluster serves, after any import:", commands);
         let entry = |name| Some(format!("{name} {}", self.directives.take_text(name)?));
         let entries: Vec<String> = OF_NODE.split(' ').filter_map(entry).collect();
@@ -293,6 +299,39 @@ mod tests {
         ] {
             assert_eq!(Vec::from_iter(convert(&text.replace('|', "\n")).unwrap().left_out()).join(" "), expected);
         }
+    }
+
+    #[test]
+    fn the_settings_of_modules_come_along_or_are_named() {
+        let text = "loadmodule /lib/redistimeseries.so duplicate_policy LAST OSS_GLOBAL_PASSWORD hunter RETENTION_POLICY 5 ENCODING x\n\
+            loadmodule redisearch.so NOGC MAXSEARCHRESULTS 7 SAFEMODE OSS_GLOBAL_PASSWORD hunter DEFAULT_DIALECT 3 MINPREFIX\n\
+            loadmodule redisbloom.so ERROR_RATE 0.001 CF_MAX_EXPANSIONS 4\nloadmodule /lib/other.so hunter\n\
+            search-default-dialect 2\nsearch-min-stem-len 9\nts-chunk-size-bytes 128\ncf-bucket-size 4\nts-num-threads 2";
+        let conf = convert(text).unwrap();
+        let toml = conf.toml();
+        for part in [
+            "before any import:\n#   redis-cli CONFIG SET bf-error-rate '0.001'\n",
+            "SET cf-max-expansions '4'",
+            "SET cf-bucket-size '4'",
+            "SET ts-duplicate-policy 'LAST'",
+            "SET ts-retention-policy '5'",
+            "SET ts-chunk-size-bytes '128'",
+            "SET search-default-dialect '2'",
+            "SET search-max-search-results '7'",
+            "SET search-no-gc 'yes'",
+            "loadmodule redistimeseries.so OSS_GLOBAL_PASSWORD ...: NOT in effect",
+            "loadmodule redistimeseries.so ENCODING: NOT in effect. Invalid encoding",
+            "loadmodule redisearch.so SAFEMODE ...: NOT in effect",
+            "loadmodule redisearch.so DEFAULT_DIALECT: NOT in effect. The file also has search-default-dialect",
+            "loadmodule redisearch.so MINPREFIX: NOT in effect",
+            "loadmodule other.so: NOT in effect",
+            "search-min-stem-len: NOT in effect. only the value '4'",
+            "Left out:\n#   ts-num-threads\n",
+        ] {
+            assert!(toml.contains(part) && !toml.contains("hunter"), "{part} in {toml}");
+        }
+        assert!(["loadmodule", "search-default-dialect"].iter().all(|name| conf.left_out().any(|left| left == *name)));
+        assert_eq!(convert("loadmodule rejson.so\nloadmodule redisbloom.so").unwrap().left_out().count(), 0);
     }
 
     #[test]
