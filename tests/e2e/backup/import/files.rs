@@ -162,10 +162,10 @@ fn what_the_cluster_cannot_keep_of_a_key_is_named() {
             "2",
         ),
         (b"REDIS0017\xF1\0\x01a\x01v", "a in database 0: the cluster cannot keep its protection from eviction", "2"),
-        (b"REDIS0017\x24\x01a\x05", "a in database 0: the cluster has no values of the type GCRA", "1"),
+        (b"REDIS0017\x24\x01a\x05", "RESTORE a: the cluster has no values of the type GCRA", "1"),
         (
             b"REDIS0016\x21\x01a\x81\0\0\x01\0\0\0\0\0\x08\0\0\0\0\0\0\0\0",
-            "a in database 0: it is a bitmap that is longer",
+            "RESTORE a: it is a bitmap that is longer",
             "1",
         ),
         (
