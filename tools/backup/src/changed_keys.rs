@@ -12,11 +12,12 @@ use anyhow::{Context, anyhow, ensure};
 use bytes::Bytes;
 use dstore_range::{Entry, TERMS_SKIPPED_ON_RECOVERY};
 use dstore_resp_client::{Client, Target, has_error_code};
+use dstore_storage::layout::head::{Head, Kind};
 use dstore_storage::layout::library::{self, Table, catalog};
 use dstore_storage::layout::{Generation, collection, key, local};
 use dstore_storage::snapshot::Records;
 use dstore_storage::{RangeId, WriteOp};
-use dstore_transfer::changes::{ChangeLog, ChangeSink, ClusterChange};
+use dstore_transfer::changes::{ChangeLog, ChangeSink, LoggedChange};
 
 use crate::connection::{dial, error_with_code};
 use crate::log_source::{
@@ -79,7 +80,7 @@ impl ChangedKeysReader {
         }
         // The loss is reported only now, so that the copy which it causes begins after the new position.
         if let Some(why) = self.loss.take() {
-            sink(ClusterChange::Unknown { why });
+            sink(LoggedChange::Unknown { why });
         }
         self.client = Some(client);
         Ok(())
@@ -185,7 +186,9 @@ impl LogPositions {
 
     fn advance(&mut self, at: (u64, u64), entry: Option<&Entry>, sink: &mut ChangeSink<'_>) -> anyhow::Result<()> {
         advance_log_indexes(&mut self.indexes, at, entry).map_err(|why| anyhow!("in its logs, {why}"))?;
-        report_changes(RangeId(at.0), entry.map_or(&[], |entry| &entry.ops), sink);
+        if let Some(entry) = entry {
+            report_changes(RangeId(at.0), entry.stamp.as_u64(), &entry.ops, sink);
+        }
         Ok(())
     }
 }
@@ -199,31 +202,50 @@ fn decode_entries(entries: &Bytes) -> anyhow::Result<impl Iterator<Item = anyhow
 }
 
 /// Passes on what an entry's operations change. A change of any record of a key counts, because consumer groups and the expiry times of
-/// fields change without the key's version. Only the work of the sweep does not.
-fn report_changes(range: RangeId, ops: &[WriteOp], sink: &mut ChangeSink<'_>) {
+/// fields change without the key's version. Only the removal of garbage does not. `stamp` is that of the entry's first command.
+fn report_changes(range: RangeId, stamp: u64, ops: &[WriteOp], sink: &mut ChangeSink<'_>) {
     let (libraries, mut previous) = (library::key(Table::Libraries, b""), None);
-    let with_garbage = collections_with_garbage(ops);
+    let (with_garbage, swept) = (collections_with_garbage(ops), heads_that_may_be_swept(stamp, ops));
     for (op, _) in ops.iter().zip(orphan_deletions(range, ops)).filter(|(_, deletes_orphan)| !deletes_orphan) {
         match op {
             WriteOp::DeleteRange { start, end } if key::is_users(start) => {
                 let flushed = key::databases_in(start, end).into_iter().flatten();
-                flushed.for_each(|database| sink(ClusterChange::Flush { database: database.into() }));
+                flushed.for_each(|database| sink(LoggedChange::Flush { database: database.into() }));
             }
             WriteOp::DeleteRange { .. } => {}
             WriteOp::Put { key, .. } | WriteOp::Delete { key } => {
                 if key.starts_with(&libraries) || catalog::name(key).or(catalog::dictionary_name(key)).is_some() {
-                    sink(ClusterChange::Definitions);
+                    sink(LoggedChange::Definitions);
                 } else if let Ok(head) = key::head(key)
                     && (generation_of(key).is_none_or(|generation| !with_garbage.contains(&generation))
                         || collection::changes_without_head(&key[head.len()..]))
                     && previous.replace(head) != Some(head)
                     && let Ok(user) = key::decode(head)
                 {
-                    sink(ClusterChange::Key { database: user.db.into(), name: user.key.into() });
+                    sink(LoggedChange::Key {
+                        database: user.db.into(),
+                        name: user.key.into(),
+                        may_be_expiry: swept.contains(head),
+                    });
                 }
             }
         }
     }
+}
+
+/// The heads that an entry changes only as an expiry does: it deletes them, or rewrites that of a hash with an older version than its own.
+fn heads_that_may_be_swept(stamp: u64, ops: &[WriteOp]) -> BTreeSet<&[u8]> {
+    let (mut swept, mut written) = (BTreeSet::new(), BTreeSet::new());
+    let keeps_version =
+        |record: &[u8]| Head::decode(record).is_ok_and(|head| head.kind == Kind::Hash && head.version < stamp);
+    for op in ops.iter().filter(|op| op.key().is_some_and(|key| key::is_head(key).unwrap_or(false))) {
+        match op {
+            WriteOp::Put { key, value } if !keeps_version(value) => _ = written.insert(&key[..]),
+            WriteOp::Put { key, .. } | WriteOp::Delete { key } => _ = swept.insert(&key[..]),
+            WriteOp::DeleteRange { .. } => {}
+        }
+    }
+    &swept - &written
 }
 
 /// The head's key and the generation of a sub-record.
@@ -269,14 +291,24 @@ mod tests {
         let head = key::encode(2, b"a\0b");
         let keys = [[&head[..], b"\x02member"].concat().into(), head, library::key(Table::Scripts, b"s")];
         let mut changes = Vec::new();
-        report_changes(RangeId(1), &keys.map(|key| WriteOp::Delete { key }), &mut |change| changes.push(change));
-        assert_eq!(changes, [ClusterChange::Key { database: 2, name: "a\0b".into() }]);
+        report_changes(RangeId(1), 9, &keys.map(|key| WriteOp::Delete { key }), &mut |change| changes.push(change));
+        assert_eq!(changes, [LoggedChange::Key { database: 2, name: "a\0b".into(), may_be_expiry: true }]);
+    }
+
+    #[test]
+    fn a_new_version_is_no_expiry() {
+        let head = key::encode(0, b"k");
+        let put = |kind, version| WriteOp::Put { key: head.clone(), value: Head::of(kind, version, None).encode(b"") };
+        let may_be_swept = |ops: &[WriteOp]| !heads_that_may_be_swept(9, ops).is_empty();
+        assert!(may_be_swept(&[put(Kind::Hash, 8)]));
+        assert!(!may_be_swept(&[put(Kind::Hash, 9)]));
+        assert!(!may_be_swept(&[put(Kind::String, 9), WriteOp::Delete { key: head.clone() }]));
     }
 
     fn is_reported(deleted: impl IntoIterator<Item = Bytes>) -> bool {
         let mut is_reported = false;
         let ops = Vec::from_iter(deleted.into_iter().map(|key| WriteOp::Delete { key }));
-        report_changes(RangeId(1), &ops, &mut |_| is_reported = true);
+        report_changes(RangeId(1), 9, &ops, &mut |_| is_reported = true);
         is_reported
     }
 

@@ -17,6 +17,7 @@ pub mod password_file;
 pub mod placement;
 mod quorum;
 pub mod second_site;
+pub mod selection;
 pub mod stalls;
 pub mod status;
 pub mod tls;

@@ -13,6 +13,7 @@ use clap::{Args, ValueEnum};
 use dstore_client::access::{ConnectArgs, Credentials};
 use dstore_client::outcome::Outcome;
 use dstore_client::password_file::PasswordFile;
+use dstore_client::selection::{PausedWrites, SelectionArgs};
 use dstore_client::tls::TlsArgs;
 use dstore_config::private::read_secret;
 use dstore_config::terminal::say;
@@ -55,7 +56,14 @@ pub struct Import {
     #[arg(long, value_name = "FILE")]
     source_password_file: Option<PathBuf>,
 
-    /// What happens to keys and search indexes that the cluster has already
+    #[command(flatten)]
+    selection: SelectionArgs,
+
+    /// The writes that the switch pauses at the source [default: all, unless the source has keys that are not selected]
+    #[arg(long, value_enum)]
+    pause: Option<PausedWrites>,
+
+    /// What happens to keys and search indexes that the cluster has already, as far as they are selected
     #[arg(long, value_enum, default_value_t = ExistingKeys::Refuse)]
     existing: ExistingKeys,
 
@@ -75,7 +83,7 @@ pub struct Import {
     accepted: AcceptedLosses,
 
     /// Copy nothing: give up an import that was killed, and let the keys that it has copied expire
-    #[arg(long, conflicts_with = "source")]
+    #[arg(long, conflicts_with_all = ["source", "databases", "patterns"])]
     restore_deadlines: bool,
 }
 
@@ -118,7 +126,7 @@ impl Import {
     ///
     /// The options are invalid, or the import fails.
     pub fn run(self) -> anyhow::Result<Outcome> {
-        let Some(source) = self.source else {
+        let Some(source) = self.source.clone() else {
             let mut terminal = TerminalOperator::new(false)?;
             let events = Arc::new(ImportObserver::new(&terminal)?);
             let restored = restore_deadlines(&self.connect.target()?, &mut terminal, events);
@@ -128,22 +136,7 @@ impl Import {
             return Ok(Outcome::complete());
         };
         let source = if source.contains("://") {
-            let mut server = SourceServer::parse(&source)?;
-            let password =
-                self.source_password_file.as_ref().map(|file| read_secret(file, "source's password")).transpose()?;
-            let password_file =
-                self.source_password_file.zip(password).map(|(file, first)| Arc::new(PasswordFile::new(file, first)));
-            let tls = TlsArgs {
-                tls_ca_cert_file: self.source_tls_ca_cert_file,
-                tls_cert_file: self.source_tls_cert_file,
-                tls_key_file: self.source_tls_key_file,
-            };
-            if !server.has_tls && tls.build_client_if_configured()?.is_some() {
-                bail!("--source-tls-ca-cert-file is for a source with TLS: write rediss://");
-            }
-            let tls = server.has_tls.then(|| tls.build_tls_client()).transpose()?;
-            server.dial = Credentials { login: server.login.clone(), password_file, tls }.dialer();
-            Source::Server(server)
+            Source::Server(self.source_server(&source)?)
         } else {
             let path = PathBuf::from(&source);
             if !path.exists() && source.contains(':') {
@@ -154,6 +147,8 @@ impl Import {
         let options = Options {
             source,
             target: self.connect.target()?,
+            selection: self.selection.selection()?,
+            pauses: self.pause.map(|pause| pause == PausedWrites::All),
             existing: match self.existing {
                 ExistingKeys::Refuse => ExistingDataPolicy::Refuse,
                 ExistingKeys::Delete => ExistingDataPolicy::Delete,
@@ -174,8 +169,26 @@ impl Import {
             signal_hook::low_level::emulate_default_handler(signal)?;
         }
         let summary = summary?;
-        print_summary(&summary);
+        print_summary(&summary, options.selection.is_everything());
         Ok(self.accepted.judge(&summary))
+    }
+
+    fn source_server(&self, url: &str) -> anyhow::Result<SourceServer> {
+        let mut server = SourceServer::parse(url)?;
+        let file = self.source_password_file.clone();
+        let password = file.as_ref().map(|file| read_secret(file, "source's password")).transpose()?;
+        let password_file = file.zip(password).map(|(file, first)| Arc::new(PasswordFile::new(file, first)));
+        let tls = TlsArgs {
+            tls_ca_cert_file: self.source_tls_ca_cert_file.clone(),
+            tls_cert_file: self.source_tls_cert_file.clone(),
+            tls_key_file: self.source_tls_key_file.clone(),
+        };
+        if !server.has_tls && tls.build_client_if_configured()?.is_some() {
+            bail!("--source-tls-ca-cert-file is for a source with TLS: write rediss://");
+        }
+        let tls = server.has_tls.then(|| tls.build_tls_client()).transpose()?;
+        server.dial = Credentials { login: server.login.clone(), password_file, tls }.dialer();
+        Ok(server)
     }
 }
 
@@ -337,10 +350,14 @@ fn format_import_progress(progress: &ImportPhase, since: Duration, go_on: &str) 
         ImportPhase::Blocked(why) => {
             format!("not ready: {why}. Do not move your applications yet. To end the import, {go_on}")
         }
+        ImportPhase::StoppingWriters => format!("stop the writers of the keys that are copied, then {go_on}"),
         ImportPhase::Ready { held, lacks_users } => format!(
-            "ready: the source has held back writes for {:.1} s, and the cluster has {}. Point your applications to the cluster, \
+            "ready: {}, and the cluster has {}. Point your applications to the cluster, \
              then {go_on}",
-            held.as_secs_f64(),
+            held.map_or("the writers have stopped".to_owned(), |held| format!(
+                "the source has held back writes for {:.1} s",
+                held.as_secs_f64()
+            )),
             if *lacks_users { "all keys, but users are not copied" } else { "everything" }
         ),
         ImportPhase::Incomplete { different, refused } => {
@@ -354,7 +371,7 @@ fn format_import_progress(progress: &ImportPhase, since: Duration, go_on: &str) 
     }
 }
 
-fn print_summary(summary: &ImportSummary) {
+fn print_summary(summary: &ImportSummary, is_everything: bool) {
     say(&format!("{} keys loaded, {} changes applied\n", HumanCount(summary.keys), HumanCount(summary.changes)));
     let list = |what: &str, CappedListing { count, lines }: &CappedListing| {
         if *count > 0 {
@@ -379,15 +396,21 @@ fn print_summary(summary: &ImportSummary) {
     if !summary.is_compared {
         say("the two sides were not compared\n");
     } else if is_complete {
+        let key = if is_everything { "key" } else { "selected key" };
         let result = if summary.keeps_keys { "the cluster has all keys of the source" } else { "both sides are equal" };
         say(&format!(
-            "every key was compared: {result}, apart from what applications have since written to the cluster\n"
+            "every {key} was compared: {result}, apart from what applications have since written to the cluster\n"
         ));
     }
     if let Some(message) = &summary.missing_users {
         say(&format!("{message}\n"));
     }
     match (summary.source_goes_on, is_complete) {
+        (true, true) if !summary.has_paused => say("later writes to the source do not reach the cluster\n"),
+        (true, false) if !summary.has_paused => say("keep the source: the cluster lacks some of its data\n"),
+        (true, true) if !is_everything => {
+            say("the source accepts writes again in 20 seconds, and they would not reach the cluster\n")
+        }
         (true, true) => {
             say("stop the source now: it accepts writes again in 20 seconds, and they would not reach the cluster\n");
         }

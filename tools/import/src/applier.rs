@@ -9,12 +9,14 @@
 //!
 //! ```text
 //! <progress> #<transaction number>
+//! [<selection>] <progress> #<transaction number>     with --db or --match
 //! ```
 
 use std::hash::{BuildHasher, RandomState};
 use std::time::Instant;
 
 use anyhow::{Context, bail, ensure};
+use bytes::Bytes;
 use dstore_resp::Reply;
 use dstore_resp_client::reply::{parse_number, parse_string, unexpected_reply_error};
 use dstore_resp_client::{
@@ -22,7 +24,8 @@ use dstore_resp_client::{
     is_permanent_error_reply,
 };
 use dstore_transfer::command::{Command, Key};
-use dstore_transfer::scan::KeyspaceScan;
+use dstore_transfer::scan::{KeyspaceScan, delete_selected_keys};
+use dstore_transfer::selection::Selection;
 
 use crate::databases::KnownTargetDatabases;
 use crate::definitions::{is_no_op_error, is_search_definition};
@@ -30,6 +33,7 @@ use crate::options::{ExistingDataPolicy, Options};
 use crate::overwrites::OverwriteDetector;
 use crate::presence::RunningImportMarker;
 use crate::report::ImportReport;
+use crate::shared::SharedDefinitions;
 
 /// The key in database 0 that stores the import's progress. The key is deleted when the import ends.
 pub const CHECKPOINT_KEY: &str = "dstore:import";
@@ -64,6 +68,11 @@ pub(crate) struct TransactionApplier {
     /// The value of [`CHECKPOINT_KEY`] after this import's last transaction. The import WATCHes that key, so its next transaction fails if
     /// the value has changed.
     mark: Option<String>,
+    selection: Selection,
+    /// The selection as `CHECKPOINT_KEY` shows it. Empty if all keys are selected.
+    selection_label: String,
+    /// Set if only some keys are selected.
+    shared: Option<SharedDefinitions>,
     databases: KnownTargetDatabases,
     value_bytes_max: usize,
     keeps_keys: bool,
@@ -101,10 +110,14 @@ impl TransactionApplier {
         presence.check_no_other_import(&mut client)?;
         let mut reader = Connection::to_cluster(target);
         let limit = reader.config_get("proto-max-bulk-len")?;
+        let mark = watch_checkpoint_key(&mut client)?;
         Ok(TransactionApplier {
             target: target.clone(),
             report: report.clone(),
-            mark: watch_checkpoint_key(&mut client)?,
+            selection: Selection::default(),
+            selection_label: mark.as_deref().map_or("", |mark| split_mark(mark).0).to_owned(),
+            shared: None,
+            mark,
             client,
             reader,
             presence,
@@ -118,6 +131,45 @@ impl TransactionApplier {
             queued: Vec::new(),
             queued_bytes: 0,
         })
+    }
+
+    /// Limits the import to the selected keys. Fails if an interrupted import has selected others, whose deadlines may still be postponed.
+    pub(crate) fn select(&mut self, selection: &Selection) -> anyhow::Result<()> {
+        let label = if selection.is_everything() { String::new() } else { format!("[{selection}] ") };
+        ensure!(
+            self.mark.is_none() || label == self.selection_label,
+            "an import of other keys {}was interrupted: finish it, or give it up with dstore import --restore-deadlines",
+            self.selection_label
+        );
+        (self.selection, self.selection_label) = (selection.clone(), label);
+        if !selection.is_everything() {
+            self.shared = Some(SharedDefinitions::read(&mut self.reader, selection)?);
+        }
+        Ok(())
+    }
+
+    pub(crate) fn selection(&self) -> &Selection {
+        &self.selection
+    }
+
+    /// A scan of the cluster's keys that are this import's business.
+    pub(crate) fn scan_of_selected_keys(&self) -> KeyspaceScan {
+        KeyspaceScan::of_cluster(&self.selection.at_destination())
+    }
+
+    /// The connection for reads from the cluster.
+    pub(crate) fn reader(&mut self) -> &mut Connection {
+        &mut self.reader
+    }
+
+    /// Adds a database to the cluster if that lacks it.
+    pub(crate) fn check_database_exists(&mut self, database: u64) -> anyhow::Result<()> {
+        self.databases.check_database_exists(&self.target, database)
+    }
+
+    /// The cluster's search indexes that this import could replace.
+    fn fetch_indexes_at_risk(&mut self) -> anyhow::Result<Vec<Bytes>> {
+        if self.selection.takes_search() { self.reader.fetch_indexes_at_risk() } else { Ok(Vec::new()) }
     }
 
     pub(crate) fn report(&self) -> &ImportReport {
@@ -137,7 +189,7 @@ impl TransactionApplier {
     /// Returns the import progress that is saved in `CHECKPOINT_KEY`, without the trailing transaction number. Returns `None` if no import
     /// has begun.
     pub(crate) fn checkpoint_state(&self) -> Option<&str> {
-        self.mark.as_deref()?.split(" #").next()
+        split_mark(self.mark.as_deref()?).1.split(" #").next()
     }
 
     /// Whether the target cluster may have keys that did not come from the source. The import must not delete such keys.
@@ -158,7 +210,8 @@ impl TransactionApplier {
                 "warning: a continued import still overwrites keys of the cluster, but cannot name them",
             );
         }
-        self.report.set_preexisting_indexes(self.reader.fetch_indexes_at_risk()?);
+        let indexes = self.fetch_indexes_at_risk()?;
+        self.report.set_preexisting_indexes(indexes);
         Ok(())
     }
 
@@ -171,7 +224,7 @@ impl TransactionApplier {
             ExistingDataPolicy::Keep => {
                 self.has_partial_key =
                     self.checkpoint_state().is_some_and(|state| state != CHECKPOINT_STATE_ADDING_KEYS);
-                self.keeps_keys = self.cluster_has_keys()?;
+                self.keeps_keys = self.cluster_has_keys(self.scan_of_selected_keys())?;
                 if self.keeps_keys {
                     self.report.enable_overwrite_detection(OverwriteDetector::new(&options.directory)?);
                 }
@@ -183,16 +236,22 @@ impl TransactionApplier {
             ),
             ExistingDataPolicy::Delete => {
                 self.client = self.target.connect()?;
-                self.client.call(&["FLUSHALL"])?;
+                if self.selection.is_everything() {
+                    self.client.call(&["FLUSHALL"])?;
+                } else {
+                    let databases = 0..self.reader.count_cluster_databases()?;
+                    delete_selected_keys(&mut self.reader, databases, &self.selection.at_destination())?;
+                    self.client.call(&["DEL", CHECKPOINT_KEY])?;
+                }
                 self.mark = None;
                 ensure!(watch_checkpoint_key(&mut self.client)?.is_none(), CHECKPOINT_CONFLICT_ERROR);
             }
             ExistingDataPolicy::Refuse => ensure!(
-                !self.cluster_has_keys()?,
+                !self.cluster_has_keys(self.scan_of_selected_keys())?,
                 "the cluster has keys already: choose what happens to them with --existing delete, keep or prefer"
             ),
         }
-        let indexes = self.reader.fetch_indexes_at_risk()?;
+        let indexes = self.fetch_indexes_at_risk()?;
         ensure!(
             existing != ExistingDataPolicy::Refuse || indexes.is_empty(),
             "the cluster has search indexes already: choose what happens to them with --existing delete, keep or prefer"
@@ -208,10 +267,9 @@ impl TransactionApplier {
         )
     }
 
-    /// Whether the cluster has any key other than the checkpoint key. That key does not count, because an import that was interrupted right
+    /// Whether a scan of the cluster finds any key other than the checkpoint key. That key does not count, because an import that was interrupted right
     /// after its start may have left it in an otherwise empty cluster.
-    fn cluster_has_keys(&mut self) -> anyhow::Result<bool> {
-        let mut scan = KeyspaceScan::of_all_target_databases();
+    fn cluster_has_keys(&mut self, mut scan: KeyspaceScan) -> anyhow::Result<bool> {
         while let Some((database, names)) = scan.next_key_page(&mut self.reader)? {
             if names.iter().any(|name| database != 0 || name != CHECKPOINT_KEY) {
                 return Ok(true);
@@ -261,7 +319,10 @@ impl TransactionApplier {
         state: Option<&str>,
         may_fail: &dyn Fn(&Command) -> bool,
     ) -> anyhow::Result<()> {
-        commands.iter().try_for_each(|command| self.databases.check_database_exists(&self.target, command))?;
+        if let Some(shared) = &self.shared {
+            commands.retain(|command| shared.allows(command, &self.report));
+        }
+        commands.iter().try_for_each(|command| self.check_database_exists(command.database))?;
         // Drop oversized commands here: a node would close the connection on receiving one.
         let limit = self.value_bytes_max;
         for command in commands.extract_if(.., |command| command.args.iter().any(|arg| arg.len() > limit)) {
@@ -311,7 +372,8 @@ impl TransactionApplier {
     fn execute_transaction(&mut self, commands: &[Command], state: Option<&str>) -> anyhow::Result<TransactionOutcome> {
         ensure!(!self.is_overtaken, CHECKPOINT_CONFLICT_ERROR);
         self.count = self.count.wrapping_add(1);
-        let next = format!("{} #{}", state.or(self.checkpoint_state()).unwrap_or(CHECKPOINT_STATE_LOADING), self.count);
+        let state = state.or(self.checkpoint_state()).unwrap_or(CHECKPOINT_STATE_LOADING);
+        let next = format!("{}{state} #{}", self.selection_label, self.count);
         let mut failed_at = None;
         let mut result = try_checkpointed_transaction(&mut self.client, commands, &next);
         loop {
@@ -466,6 +528,11 @@ fn try_checkpointed_transaction(
         (other, _) => return Err(unexpected_reply_error(&other)),
     };
     Ok((outcome, read_watched_checkpoint(client)?))
+}
+
+/// Splits the value of the checkpoint key into the label of its selection and the rest.
+fn split_mark(mark: &str) -> (&str, &str) {
+    mark.split_at(mark.rfind("] ").map_or(0, |at| at + "] ".len()))
 }
 
 /// WATCHes and reads the checkpoint key.

@@ -2,21 +2,25 @@
 //!
 //! It sends each read to the primary that has the key. [`dstore_transfer::compare`] decodes and compares the values.
 
+use std::collections::BTreeSet;
 use std::fs::File;
 
 use bytes::Bytes;
 use dstore_rdb::Kind;
 use dstore_resp::Reply;
 use dstore_resp_client::reply::unexpected_reply_error;
-use dstore_resp_client::{Connection, Target, cluster_time_ms, is_redirect, local_time_ms, source_time_ms};
+use dstore_resp_client::{Connection, cluster_time_ms, is_redirect, local_time_ms, source_time_ms};
 use dstore_transfer::command::Key;
 use dstore_transfer::compare::{
     FetchedValue, KeyDigest, download_dumps, mark_incomplete_vector_dumps, read_cluster_digests, read_key_digests,
     read_next_integer_reply,
 };
+use dstore_transfer::scan::KeyspaceScan;
+use dstore_transfer::selection::Selection;
 
 use crate::applier::CHECKPOINT_KEY;
 use crate::deadlines::{original_deadline_ms, to_storable_deadline};
+use crate::options::Options;
 use crate::primaries::Primaries;
 use crate::source::SourceServer;
 
@@ -26,14 +30,23 @@ const TTL_TOLERANCE_MS: u64 = 2_000;
 /// because DUMP would have to build an HNSW graph.
 const DUMPED_VECTOR_SET_LEN_MAX: u64 = 64;
 
-/// Connections to the source and to the target cluster.
+/// Connections to the source and to the target cluster. Its callers name databases as the cluster numbers them.
 pub(crate) struct KeyComparer {
     pub(crate) source: Primaries,
     pub(crate) cluster: Connection,
+    selection: Selection,
     /// Whether the source supports PEXPIRETIME, and permits the import's user to call it. Otherwise the comparison estimates expiry times
     /// from PTTL.
     has_exact_deadlines: bool,
     string_bytes_max: usize,
+}
+
+/// A scan of the source's selected keys.
+pub(crate) struct SourceScan {
+    /// One for each primary that is not fully scanned yet.
+    scans: Vec<KeyspaceScan>,
+    /// The number of all keys in the selected databases.
+    pub(crate) keys_total: u64,
 }
 
 /// A key that differs between the source and the cluster.
@@ -58,13 +71,58 @@ impl std::fmt::Display for KeyDifference {
 }
 
 impl KeyComparer {
-    pub(crate) fn new(server: &SourceServer, target: &Target, string_bytes_max: usize) -> anyhow::Result<KeyComparer> {
+    pub(crate) fn new(
+        server: &SourceServer,
+        options: &Options,
+        string_bytes_max: usize,
+    ) -> anyhow::Result<KeyComparer> {
         let mut source = Primaries::from_seed_server(server)?;
         let lacks = source.find_map(|server| {
             Ok(server.call_if_supported(&["PEXPIRETIME", CHECKPOINT_KEY])?.is_none().then_some(()))
         })?;
         let has_exact_deadlines = lacks.is_none();
-        Ok(KeyComparer { source, cluster: Connection::to_cluster(target), has_exact_deadlines, string_bytes_max })
+        Ok(KeyComparer {
+            source,
+            cluster: Connection::to_cluster(&options.target),
+            selection: options.selection.clone(),
+            has_exact_deadlines,
+            string_bytes_max,
+        })
+    }
+
+    /// Whether the source may have keys that are not selected.
+    pub(crate) fn has_other_keys(&mut self) -> anyhow::Result<bool> {
+        let is_other = |(database, keys): &(u64, u64)| *keys > 0 && self.selection.destination(*database).is_none();
+        let other =
+            self.source.find_map(|server| Ok(server.fetch_key_counts_by_database()?.into_iter().find(is_other)))?;
+        Ok(self.selection.has_patterns() || other.is_some())
+    }
+
+    /// Begins a scan of the selected keys on all primaries.
+    pub(crate) fn scan_source(&mut self) -> anyhow::Result<SourceScan> {
+        let (mut scans, mut keys_total) = (Vec::new(), 0_u64);
+        for member in self.source.members() {
+            let mut counts = member.connection.fetch_key_counts_by_database()?;
+            counts.retain(|(database, _)| self.selection.destination(*database).is_some());
+            keys_total = counts.iter().fold(keys_total, |sum, (_, keys)| sum.saturating_add(*keys));
+            // Some servers list no databases.
+            let databases = BTreeSet::from_iter(counts.iter().map(|(database, _)| *database).chain([0]));
+            scans.push(KeyspaceScan::new(databases, &self.selection));
+        }
+        Ok(SourceScan { scans, keys_total })
+    }
+
+    /// The next page of a scan of the source, with the database that its keys arrive in.
+    pub(crate) fn next_source_page(&mut self, scan: &mut SourceScan) -> anyhow::Result<Option<(u64, Vec<Bytes>)>> {
+        while let Some(at) = scan.scans.len().checked_sub(1) {
+            match scan.scans[at].next_key_page(&mut self.source.members()[at].connection)? {
+                Some((database, names)) => {
+                    return Ok(Some((self.selection.destination(database).unwrap_or(database), names)));
+                }
+                None => _ = scan.scans.pop(),
+            }
+        }
+        Ok(None)
     }
 
     /// Compares keys between the source and the cluster. With `allows_postponed`, an expiry time that the import has shifted into the
@@ -76,14 +134,15 @@ impl KeyComparer {
         allows_postponed: bool,
     ) -> anyhow::Result<KeyComparisonResult> {
         let (now_ms, limit, is_exact) = (local_time_ms(), self.string_bytes_max, self.has_exact_deadlines);
-        let theirs = self.source.read_keys_with_redirects(database, names, |client, lookup| {
-            let mut seen = read_key_digests(client, lookup, is_exact, (now_ms, to_storable_deadline), limit)?;
-            mark_incomplete_vector_dumps(client, lookup, &mut seen)?;
-            match seen.iter().flatten().find_map(|seen| seen.refusal.as_ref()) {
-                Some(refusal) => Err(unexpected_reply_error(refusal)),
-                None => Ok(seen),
-            }
-        })?;
+        let theirs =
+            self.source.read_keys_with_redirects(self.selection.origin(database), names, |client, lookup| {
+                let mut seen = read_key_digests(client, lookup, is_exact, (now_ms, to_storable_deadline), limit)?;
+                mark_incomplete_vector_dumps(client, lookup, &mut seen)?;
+                match seen.iter().flatten().find_map(|seen| seen.refusal.as_ref()) {
+                    Some(refusal) => Err(unexpected_reply_error(refusal)),
+                    None => Ok(seen),
+                }
+            })?;
         let deadline: fn(i64) -> i64 =
             if allows_postponed { |ms| original_deadline_ms(ms).unwrap_or(ms) } else { |ms| ms };
         let keys = names
@@ -115,7 +174,8 @@ impl KeyComparer {
         // Use the slowest primary's clock, so that a key that is still live on one primary does not count as expired.
         let mut source_ms = i64::MAX;
         for member in self.source.members() {
-            source_ms = source_ms.min(member.connection.run_with_retries(database, source_time_ms)?);
+            source_ms =
+                source_ms.min(member.connection.run_with_retries(self.selection.origin(database), source_time_ms)?);
         }
         let differences = differences_at(source_ms.max(self.cluster.run_with_retries(database, cluster_time_ms)?));
         Ok(KeyComparisonResult { differences, vector_sets })
@@ -130,24 +190,28 @@ impl KeyComparer {
         file: &File,
     ) -> anyhow::Result<Vec<FetchedValue>> {
         let is_exact = self.has_exact_deadlines;
-        self.source
-            .read_keys_with_redirects(database, names, |client, lookup| download_dumps(client, lookup, is_exact, file))
+        self.source.read_keys_with_redirects(self.selection.origin(database), names, |client, lookup| {
+            download_dumps(client, lookup, is_exact, file)
+        })
     }
 
     /// The source's reply to TS.INFO for a key. None if the key is gone, or has got another type.
     pub(crate) fn describe_source_series(&mut self, key: &Key) -> anyhow::Result<Option<Reply>> {
-        let mut replies =
-            self.source.read_keys_with_redirects(key.database, std::slice::from_ref(&key.name), |client, lookup| {
+        let mut replies = self.source.read_keys_with_redirects(
+            self.selection.origin(key.database),
+            std::slice::from_ref(&key.name),
+            |client, lookup| {
                 lookup.queue_for_each_key(client, "TS.INFO");
                 lookup.skip_asking_reply(client)?;
                 Ok(vec![Some(client.read_reply()?).filter(|reply| !is_redirect(reply))])
-            })?;
+            },
+        )?;
         Ok(replies.pop().filter(|reply| !matches!(reply, Reply::Error(text) if text.starts_with(b"ERR "))))
     }
 
     /// For each key, whether the source has it.
     pub(crate) fn exist_in_source(&mut self, database: u64, names: &[Bytes]) -> anyhow::Result<Vec<bool>> {
-        self.source.read_keys_with_redirects(database, names, |client, lookup| {
+        self.source.read_keys_with_redirects(self.selection.origin(database), names, |client, lookup| {
             lookup.queue_for_each_key(client, "EXISTS");
             lookup.names.iter().map(|_| Ok(read_next_integer_reply(client, lookup)?.map(|count| count > 0))).collect()
         })

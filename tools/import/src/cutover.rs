@@ -5,7 +5,7 @@ use std::io::{self, ErrorKind};
 use std::time::Instant;
 
 use anyhow::{bail, ensure};
-use dstore_resp_client::{ConnectionClosed, info_field};
+use dstore_resp_client::{Connection, ConnectionClosed, info_field};
 
 use crate::follow::{POLL_INTERVAL, ReplicationFollower};
 use crate::layout::{ClusterNodesReply, SlotMap};
@@ -24,13 +24,13 @@ struct PausedServer {
     offset: u64,
 }
 
-/// Keeps writes paused on the source Redis until the operator ends the import or shuts the source down. Returns whether the source is still
+/// Keeps writes paused on the source Redis, if `hold` has paused them, until the operator ends the import or shuts the source down. Returns whether the source is still
 /// reachable. The connections in `source` must give up quickly on errors, because the pause expires unless this function renews it in time.
 pub(crate) fn await_cutover(
     options: &Options,
     source: &mut Primaries,
     follower: &mut ReplicationFollower<'_>,
-    hold: &WritePause,
+    hold: Option<&WritePause>,
     summary: &ImportSummary,
     operator: &mut dyn ImportOperator,
 ) -> anyhow::Result<bool> {
@@ -38,7 +38,7 @@ pub(crate) fn await_cutover(
     let (report, is_complete) = (follower.applier().report().clone(), summary.has_all_data());
     loop {
         let asked_at = Instant::now();
-        let mut failures = check_source_took_no_writes(source, follower, is_over)?;
+        let mut failures = check_source_took_no_writes(source, follower, hold.is_some(), is_over)?;
         if failures.is_empty() {
             if is_over {
                 return Ok(true);
@@ -50,7 +50,9 @@ pub(crate) fn await_cutover(
             }
             confirmed_at = Some(asked_at);
             operator.show(&match (summary.different.count, summary.refused.count) {
-                (0, 0) => ImportPhase::Ready { held: hold.age(), lacks_users: summary.missing_users.is_some() },
+                (0, 0) => {
+                    ImportPhase::Ready { held: hold.map(WritePause::age), lacks_users: summary.missing_users.is_some() }
+                }
                 (different, refused) => ImportPhase::Incomplete { different, refused },
             });
         } else if !failures.iter().all(is_server_stopped_error)
@@ -88,10 +90,16 @@ pub(crate) fn await_cutover(
 fn check_source_took_no_writes(
     source: &mut Primaries,
     follower: &mut ReplicationFollower<'_>,
+    pauses: bool,
     is_over: bool,
 ) -> anyhow::Result<Vec<anyhow::Error>> {
     let (is_cluster, mut views) = (source.is_cluster(), Vec::new());
-    let mut ask = |primary: &mut Primary| pause_and_inspect_server(primary, is_over, is_cluster.then_some(&mut views));
+    let mut ask = |primary: &mut Primary| {
+        if pauses {
+            renew_pause(&mut primary.connection, is_over)?;
+        }
+        inspect_server(primary, pauses, is_cluster.then_some(&mut views))
+    };
     let states: Vec<anyhow::Result<PausedServer>> = source.members().iter_mut().map(&mut ask).collect();
     ensure!(
         views.is_empty() || SlotMap::merge(&views).primaries().iter().all(|id| source.index_of_node_id(id).is_some()),
@@ -116,26 +124,29 @@ fn check_source_took_no_writes(
     Ok(failures)
 }
 
-/// Renews a source server's write pause, and reads its state. For a Redis Cluster, adds the primary's CLUSTER NODES reply to `views`.
-fn pause_and_inspect_server(
+/// Renews a source server's write pause. If the switch `is_over`, also disconnects the blocked clients. Otherwise their writes would run
+/// when the pause ends, and never reach the cluster.
+pub(crate) fn renew_pause(server: &mut Connection, is_over: bool) -> anyhow::Result<()> {
+    pause_server_writes(server)?;
+    ensure!(
+        !is_over || server.call_if_supported(&["CLIENT", "KILL", "TYPE", "normal"])?.is_some(),
+        "the source refuses CLIENT KILL, so it executes the waiting writes when the pause ends: stop it now"
+    );
+    Ok(())
+}
+
+/// Reads a source server's state. For a Redis Cluster, adds the primary's CLUSTER NODES reply to `views`.
+fn inspect_server(
     primary: &mut Primary,
-    is_over: bool,
+    pauses: bool,
     views: Option<&mut Vec<ClusterNodesReply>>,
 ) -> anyhow::Result<PausedServer> {
-    pause_server_writes(&mut primary.connection)?;
-    if is_over {
-        // Disconnect the blocked clients. Otherwise their writes would run when the pause ends, and never reach the cluster.
-        ensure!(
-            primary.connection.call_if_supported(&["CLIENT", "KILL", "TYPE", "normal"])?.is_some(),
-            "the source refuses CLIENT KILL, so it executes the waiting writes when the pause ends: stop it now"
-        );
-    }
     if let Some(views) = views {
         views.push(primary.fetch_cluster_nodes()?);
     }
     let server = &mut primary.connection;
     Ok(PausedServer {
-        obstacle: preflight::replica_or_sentinel_warning(server)?,
+        obstacle: preflight::replica_or_sentinel_warning(server, pauses)?,
         history: info_field(&server.info("replication")?, "master_replid").map(str::to_owned),
         offset: preflight::fetch_replication_offset(server)?,
     })

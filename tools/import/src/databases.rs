@@ -6,17 +6,16 @@ use std::time::Instant;
 use anyhow::bail;
 use dstore_resp::{DatabaseCount, Reply};
 use dstore_resp_client::{Client, RETRY_INTERVAL, RETRY_TIMEOUT, Target, is_permanent_error_reply};
-use dstore_transfer::command::Command;
 
 /// Databases that the cluster is known to have.
 #[derive(Default)]
 pub(crate) struct KnownTargetDatabases(BTreeSet<u64>);
 
 impl KnownTargetDatabases {
-    /// Adds the database that `command` uses to the cluster if that lacks it, or fails. Without this check, SELECT would fail and the
+    /// Adds a database to the cluster if that lacks it, or fails. Without this check, SELECT would fail and a
     /// command would run in the previously selected database.
-    pub(crate) fn check_database_exists(&mut self, target: &Target, command: &Command) -> anyhow::Result<()> {
-        let (database, until) = (command.database, Instant::now() + RETRY_TIMEOUT);
+    pub(crate) fn check_database_exists(&mut self, target: &Target, database: u64) -> anyhow::Result<()> {
+        let until = Instant::now() + RETRY_TIMEOUT;
         let mut refusal: Option<String> = None;
         // Database 0 always exists.
         while database != 0 && !self.0.contains(&database) {

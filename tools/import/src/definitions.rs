@@ -4,7 +4,9 @@
 //! it with FT.INFO. So the translated commands are idempotent: an index or alias replaces an existing one of the same name.
 
 use bytes::Bytes;
+use dstore_search::IndexDefinition;
 use dstore_transfer::command::{Command, equals_any_ignore_case};
+use dstore_transfer::selection::Selection;
 
 /// The DSTORE commands that change search definitions, such as indexes and aliases. Each is listed with the other names that it may have in
 /// a source's replication stream.
@@ -18,6 +20,24 @@ const DEFINITION_COMMAND_ALIASES: [(&str, &[&str]); 8] = [
     ("FT.DICTADD", &[]),
     ("FT.DICTDEL", &[]),
 ];
+
+pub(crate) const SEARCH_LEFT_OUT_MESSAGE: &str =
+    "not copied: any search indexes and dictionaries. They go only with all of database 0, into database 0";
+
+/// For a copy that [takes no indexes](Selection::takes_search): says why the selected keys would miss the index that `command` creates, if
+/// they would. `present` names the indexes that the destination has.
+pub(crate) fn why_index_is_missed(command: &Command, selection: &Selection, present: &[Bytes]) -> Option<&'static str> {
+    let [_, name, args @ ..] = &command.args[..] else { return None };
+    if !command.has_name_in(&["FT.CREATE"]) {
+        return None;
+    }
+    let prefixes = IndexDefinition::create(name, args).map(|index| index.prefixes().to_vec()).unwrap_or_default();
+    match selection.destination(0).filter(|_| selection.meets_index(&prefixes))? {
+        0 if present.contains(name) => None,
+        0 => Some("it may cover selected keys: create it with FT.CREATE first"),
+        _ => Some("it may cover selected keys, and only database 0 has indexes"),
+    }
+}
 
 /// Translates a source command that changes a search definition, such as `FT.CREATE`, into idempotent commands for the cluster. Returns
 /// `None` for any other command.

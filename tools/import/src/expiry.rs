@@ -31,16 +31,20 @@ pub(crate) fn restore_postponed_expiries(
     applier: &mut TransactionApplier,
     operator: &mut dyn ImportOperator,
 ) -> anyhow::Result<()> {
-    let mut restorer = ExpiryRestorer::new(target, postponed);
+    let mut restorer = ExpiryRestorer::new(target, postponed, applier);
     while restorer.restore_next_scan_page(applier, operator)? {}
     Ok(())
 }
 
 impl ExpiryRestorer {
-    pub(crate) fn new(target: &Target, postponed: PostponedExpiryKinds) -> ExpiryRestorer {
+    pub(crate) fn new(
+        target: &Target,
+        postponed: PostponedExpiryKinds,
+        applier: &TransactionApplier,
+    ) -> ExpiryRestorer {
         ExpiryRestorer {
             cluster: Connection::to_cluster(target),
-            scan: KeyspaceScan::of_all_target_databases(),
+            scan: applier.scan_of_selected_keys(),
             postponed,
             keys: 0,
         }

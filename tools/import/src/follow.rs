@@ -5,8 +5,12 @@ use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
 use anyhow::{anyhow, ensure};
+use bytes::Bytes;
+use dstore_resp::Reply;
 use dstore_resp_client::FailedSide;
 use dstore_transfer::command::{Command, Key};
+use dstore_transfer::pages::PageSource as _;
+use dstore_transfer::selection::Inseparable;
 
 use crate::applier::{CHECKPOINT_KEY, TRANSACTION_TARGET_BYTES, TransactionApplier};
 use crate::checkpoint::Checkpoint;
@@ -14,7 +18,7 @@ use crate::deadlines::ExpiryPostponer;
 use crate::definitions;
 use crate::moves::{add_replace_option, fails_if_repeated};
 use crate::progress::ReplicationProgress;
-use crate::translate::{DELETES_KEPT_KEYS_ERROR, translate_replicated_command};
+use crate::translate::{DELETES_KEPT_KEYS_ERROR, select_command, translate_replicated_command};
 use crate::unverified::UnverifiedKeys;
 use crate::upstream::ReplicationUpstream;
 
@@ -30,6 +34,12 @@ const CAUGHT_UP_LAG_BYTES_MAX: u64 = 64 << 10;
 /// failover has replaced the primary.
 const PRIMARY_SILENCE_MAX: Duration = Duration::from_secs(10);
 
+/// While the source writes only keys that are not selected, the checkpoint still advances at this interval. Otherwise the source's backlog
+/// would soon not reach back to it.
+const IDLE_CHECKPOINT_INTERVAL: Duration = Duration::from_secs(1);
+/// A deletion counts as an expiry if the cluster would expire the same within this time. The clocks may differ by so much.
+const EXPIRY_LEAD_MS_MAX: i64 = 2_000;
+
 /// Applies the replication streams of all source servers to the cluster, and checkpoints their offsets.
 ///
 /// An error marked [`FailedSide::Source`] can be retried: all decoded commands have been applied, and the follower remains usable.
@@ -40,6 +50,9 @@ pub(crate) struct ReplicationFollower<'a> {
     applier: &'a mut TransactionApplier,
     deadlines: &'a ExpiryPostponer,
     applied: u64,
+    /// The number of commands so far that wrote selected keys, without those that may be an expiry.
+    writes: u64,
+    checkpointed_at: Instant,
     unverified: UnverifiedKeys,
     /// The keys that the import is about to repair, once it has caught up with the source. A key is dropped from this set if the source
     /// writes it in the meantime.
@@ -64,6 +77,8 @@ impl<'a> ReplicationFollower<'a> {
             applier,
             deadlines,
             applied: 0,
+            writes: 0,
+            checkpointed_at: Instant::now(),
             unverified,
             unwritten: BTreeSet::new(),
         };
@@ -97,6 +112,11 @@ impl<'a> ReplicationFollower<'a> {
             bytes_behind: self.upstreams.iter().map(ReplicationUpstream::unread_bytes).sum(),
             refused: self.applier.report().refused_commands().count,
         }
+    }
+
+    /// A number that grows with each write that a switch must wait for. A source that is not paused goes on expiring keys.
+    pub(crate) fn write_count(&self, is_paused: bool) -> u64 {
+        if is_paused { self.applied } else { self.writes }
     }
 
     pub(crate) fn is_nearly_caught_up(&self) -> bool {
@@ -150,12 +170,15 @@ impl<'a> ReplicationFollower<'a> {
     }
 
     fn apply_received_changes(&mut self) -> anyhow::Result<()> {
-        let (mut batch, mut bytes) = (Vec::new(), 0);
+        let (mut batch, mut bytes, mut has_skipped) = (Vec::new(), 0, false);
         for at in 0..self.upstreams.len() {
-            while let Some(mut change) = self.upstreams[at].next()? {
-                self.applied += 1;
-                self.applier.report().assign_change_number(&mut change.commands);
-                for command in change.commands {
+            while let Some(change) = self.upstreams[at].next()? {
+                let mut selected = self.select_commands(at, change.commands)?;
+                has_skipped |= selected.is_empty();
+                self.applied += u64::from(!selected.is_empty());
+                self.applier.report().assign_change_number(&mut selected);
+                for command in selected {
+                    self.writes += u64::from(!command.has_name_in(&["DEL", "UNLINK", "HDEL", "PUBLISH", "SPUBLISH"]));
                     let commands = self.track_and_translate_command(at, command)?;
                     bytes += commands.iter().map(Command::memory_bytes).sum::<usize>();
                     batch.extend(commands);
@@ -166,11 +189,39 @@ impl<'a> ReplicationFollower<'a> {
                 }
             }
         }
-        if !batch.is_empty() {
+        if !batch.is_empty() || (has_skipped && self.checkpointed_at.elapsed() >= IDLE_CHECKPOINT_INTERVAL) {
             self.apply_with_checkpoint(batch)?;
         }
         self.upstreams.iter().for_each(ReplicationUpstream::acknowledge_applied_offset);
         Ok(())
+    }
+
+    /// Returns what the commands of the source server with the index `at` mean for the selected keys. If one cannot be repeated, the next
+    /// comparison copies the keys that it wrote.
+    fn select_commands(&mut self, at: usize, commands: Vec<Command>) -> anyhow::Result<Vec<Command>> {
+        if self.applier.selection().is_everything() {
+            return Ok(commands);
+        }
+        let mut selected = Vec::new();
+        for command in commands {
+            if self.unverified.moves.as_ref().is_some_and(|moves| moves.slots_emptied_by(at, &command).is_some()) {
+                selected.push(command);
+                continue;
+            }
+            match select_command(&command, self.applier.selection()) {
+                Ok(commands) => selected.extend(commands),
+                Err(Inseparable { why, keys }) => {
+                    self.applier.report().record_refused_command(&command, why);
+                    (self.applied, self.writes) = (self.applied + 1, self.writes + 1);
+                    for key in keys {
+                        self.applier.check_database_exists(key.database)?;
+                        self.unwritten.remove(&key);
+                        self.unverified.keys.insert(key)?;
+                    }
+                }
+            }
+        }
+        Ok(selected)
     }
 
     /// Applies each source server's replication stream up to that server's offset in `offsets`. Returns `keys` without the keys that the
@@ -202,15 +253,20 @@ impl<'a> ReplicationFollower<'a> {
         Ok(std::mem::take(&mut self.unwritten))
     }
 
-    /// Returns the first replicated write that the cluster has not applied, without applying it. Searches all data received so far, and
+    /// Returns the first replicated write of selected keys that the cluster lacks, without applying it. Searches all data received so far, and
     /// waits for more until each source server's stream has reached that server's offset in `offsets`.
     pub(crate) fn find_unapplied_write(&mut self, offsets: &[u64]) -> anyhow::Result<Option<Command>> {
         for (upstream, offset) in self.upstreams.iter_mut().zip(offsets) {
-            while upstream.offset() < *offset || upstream.unread_bytes() > 0 {
+            let mut left = upstream.unread_bytes();
+            while upstream.offset() < *offset || left > 0 {
                 self.applier.report().check_interrupt()?;
-                upstream.feed_next_chunk_to_decoder(POLL_INTERVAL)?;
-                if let Some(change) = upstream.next()? {
-                    return Ok(change.commands.into_iter().next());
+                left = left.saturating_sub(upstream.feed_next_chunk_to_decoder(POLL_INTERVAL)?);
+                while let Some(change) = upstream.next()? {
+                    for command in change.commands {
+                        if lacks_write(self.applier, &command)? {
+                            return Ok(Some(command));
+                        }
+                    }
                 }
             }
         }
@@ -267,6 +323,7 @@ impl<'a> ReplicationFollower<'a> {
     /// Executes the commands in `batch` on the cluster, together with a checkpoint of the current replication offsets. `batch` must include
     /// every command that is decoded but not yet applied, because the checkpoint covers them all.
     pub(crate) fn apply_with_checkpoint(&mut self, batch: Vec<Command>) -> anyhow::Result<()> {
+        self.checkpointed_at = Instant::now();
         self.checkpoint.cursors = self.upstreams.iter().map(ReplicationUpstream::cursor).collect();
         self.checkpoint.lost = self.applier.report().unrepairable_command_count();
         let unverified = &self.unverified;
@@ -286,4 +343,31 @@ impl<'a> ReplicationFollower<'a> {
         self.upstreams.iter().for_each(ReplicationUpstream::acknowledge_applied_offset);
         Ok(())
     }
+}
+
+/// Whether the cluster would differ from the source without this command. Both sides expire keys and fields by themselves, which the source
+/// replicates as deletions.
+fn lacks_write(applier: &mut TransactionApplier, command: &Command) -> anyhow::Result<bool> {
+    let Ok(selected) = select_command(command, applier.selection()) else { return Ok(true) };
+    for command in selected.iter().filter(|command| !command.has_name_in(&["PUBLISH", "SPUBLISH"])) {
+        let mut read = |words: &[&[u8]], fields: &[Bytes]| {
+            let mut ask = Command::new(command.database, words);
+            ask.args.extend_from_slice(fields);
+            applier.reader().call_unchecked(&ask)
+        };
+        let times_left = match &command.args[1..] {
+            [name] if command.has_name_in(&["DEL", "UNLINK"]) => vec![read(&[b"PTTL", name], &[])?],
+            [name, fields @ ..] if command.has_name_in(&["HDEL"]) => {
+                match read(&[b"HPTTL", name, b"FIELDS", fields.len().to_string().as_bytes()], fields)? {
+                    Reply::Array(times) => times,
+                    other => vec![other],
+                }
+            }
+            _ => return Ok(true),
+        };
+        if !times_left.iter().all(|ms| matches!(ms, Reply::Integer(-2 | 0..=EXPIRY_LEAD_MS_MAX))) {
+            return Ok(true);
+        }
+    }
+    Ok(false)
 }

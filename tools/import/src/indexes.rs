@@ -35,6 +35,9 @@ pub(crate) fn copy_module_aux_data(
     data: Option<&[u8]>,
     applier: &mut TransactionApplier,
 ) -> anyhow::Result<Option<UndecodableSearchIndexes>> {
+    if matches!(name, ModuleName::INDEXES | ModuleName::DICTIONARIES) && applier.selection().destination(0).is_none() {
+        return Ok(None);
+    }
     let parts = data.and_then(|data| ModuleParts::new(data, applier.string_bytes_max()).ok());
     if let Some(commands) = parts.clone().and_then(commands_from_rdb) {
         return apply_search_definitions(commands, applier).map(|()| None);

@@ -25,6 +25,8 @@
 //! | [`export`] | the opposite direction, from a cluster into a running server; it shares the comparison and the write pause too |
 //! | `counts` | the keys and changes that were read, but not loaded |
 //! | `overwrites`, `missing` | the cluster's own keys: count those that are overwritten; add only what it lacks |
+//! | `shared` | keep an import of selected keys away from the libraries and indexes of other applications |
+//! | `collector` | collect the names of changed keys, on a thread of its own |
 //! | `databases` | add the databases that the cluster lacks |
 //! | `write_pause`, `preflight` | pause writes at the source; find out whether that is safe |
 //!
@@ -34,6 +36,7 @@ mod applier;
 mod attach;
 mod changes;
 mod checkpoint;
+mod collector;
 mod compare;
 mod counts;
 mod cutover;
@@ -59,6 +62,7 @@ mod progress;
 mod replay;
 mod report;
 mod series_links;
+mod shared;
 mod slots;
 mod snapshot;
 mod source;
@@ -103,6 +107,7 @@ pub fn import(
 ) -> anyhow::Result<ImportSummary> {
     let report = ImportReport::new(observer);
     let mut applier = TransactionApplier::new(&options.target, &report)?;
+    applier.select(&options.selection)?;
     let deadlines = ExpiryPostponer::new(&report);
     let run = || match &options.source {
         Source::File(path) => replay::import_files(options, path, &mut applier, &deadlines, operator),

@@ -19,7 +19,7 @@
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
-use anyhow::{bail, ensure};
+use anyhow::{anyhow, ensure};
 use dstore_resp_client::{FailedSide, RETRY_TIMEOUT, is_permanent_error};
 use dstore_transfer::command::Command;
 use dstore_transfer::key_set::SpillingKeySet;
@@ -36,7 +36,7 @@ use crate::progress::{CappedListing, DoubtKind, ImportOperator, ImportPhase, Imp
 use crate::report::ImportReport;
 use crate::source::SourceServer;
 use crate::verify::KeyVerificationRound;
-use crate::write_pause::{WritePause, pause_server_writes};
+use crate::write_pause::{NO_PAUSE_MESSAGE, QUIET_TIME_MIN, STILL_WRITTEN_MESSAGE, WritePause, pause_server_writes};
 use crate::{attach, indexes, preflight};
 
 /// With at most this many unverified keys left, the final comparison is short enough to run while writes are paused.
@@ -61,6 +61,8 @@ struct LiveImport<'a> {
     extra: SpillingKeySet,
     /// Whether the source permits the commands, such as SCAN and DUMP, that the import needs to compare its keys with the cluster's.
     can_compare: bool,
+    /// Whether the cutover pauses the source's writes. Otherwise the operator stops the writers of the selected keys.
+    pauses: bool,
 }
 
 /// Copies a running server into the cluster, and keeps replicating its writes until the operator has moved the applications to the cluster.
@@ -72,7 +74,7 @@ pub(crate) fn run_live_import(
     operator: &mut dyn ImportOperator,
 ) -> anyhow::Result<ImportSummary> {
     let report = applier.report().clone();
-    let mut sides = KeyComparer::new(server, &options.target, applier.string_bytes_max())?;
+    let mut sides = KeyComparer::new(server, options, applier.string_bytes_max())?;
     let denied_command = sides.source.find_map(preflight::find_denied_compare_command)?;
     if let Some(command) = denied_command {
         ensure!(!sides.source.is_cluster(), "the source refuses {command}, which the import of a Redis Cluster needs");
@@ -86,10 +88,11 @@ pub(crate) fn run_live_import(
     if denied_command.is_some() {
         preflight::check_eviction_is_accepted(options, &mut sides.cluster, &report)?;
     }
-    report_preflight_findings(&mut sides, &report)?;
+    let pauses = options.pauses.unwrap_or(!sides.has_other_keys()?);
+    report_preflight_findings(&mut sides, pauses, &report)?;
     let (follower, loaded_keys) = attach::start_replication(options, &mut sides.source, applier, deadlines, operator)?;
     let (extra, can_compare) = (SpillingKeySet::new(&options.directory)?, denied_command.is_none());
-    let mut live = LiveImport { options, deadlines, operator, report, sides, follower, extra, can_compare };
+    let mut live = LiveImport { options, deadlines, operator, report, sides, follower, extra, can_compare, pauses };
     let is_continued = loaded_keys.is_none();
     if is_continued && !live.follower.is_cut_over() {
         // The cluster may have refused a function library in the earlier run.
@@ -104,11 +107,17 @@ pub(crate) fn run_live_import(
     let compares_all = can_compare && (options.compares || has_doubts);
     let (hold, summary) = live.with_retries(|live| live.cut_over(compares_all))?;
     let source = &mut live.sides.source.clone_fail_fast();
-    let source_goes_on = await_cutover(options, source, &mut live.follower, &hold, &summary, live.operator)
+    let source_goes_on = await_cutover(options, source, &mut live.follower, hold.as_ref(), &summary, live.operator)
         .inspect_err(|error| {
             live.report.print_message(&format!("not ready: {error:#}"));
         })?;
-    Ok(ImportSummary { keys: loaded_keys.unwrap_or(0), is_compared: compares_all, source_goes_on, ..summary })
+    Ok(ImportSummary {
+        keys: loaded_keys.unwrap_or(0),
+        is_compared: compares_all,
+        source_goes_on,
+        has_paused: pauses,
+        ..summary
+    })
 }
 
 /// Takes one RDB snapshot of a running server, and copies only the keys that the cluster lacks. This implements `--existing prefer`.
@@ -120,7 +129,7 @@ pub(crate) fn copy_snapshot(
     operator: &mut dyn ImportOperator,
 ) -> anyhow::Result<ImportSummary> {
     let (report, mut sides) =
-        (applier.report().clone(), KeyComparer::new(server, &options.target, applier.string_bytes_max())?);
+        (applier.report().clone(), KeyComparer::new(server, options, applier.string_bytes_max())?);
     ensure!(
         !sides.source.is_cluster(),
         "--existing prefer copies one snapshot, and would miss keys that move between the primaries of a Redis Cluster: import a dump \
@@ -135,8 +144,12 @@ pub(crate) fn copy_snapshot(
 /// Prints, at the start of an import, what is copied, what is not, and what would block the cutover.
 fn report_preflight_findings(
     KeyComparer { source, cluster, .. }: &mut KeyComparer,
+    pauses: bool,
     report: &ImportReport,
 ) -> anyhow::Result<()> {
+    if !pauses {
+        report.print_message(NO_PAUSE_MESSAGE);
+    }
     if source.is_cluster() {
         report.print_message(&format!(
             "the source is a Redis Cluster. All its primaries are imported: {}",
@@ -144,7 +157,7 @@ fn report_preflight_findings(
         ));
     }
     let obstacles = [
-        source.find_map(preflight::replica_or_sentinel_warning)?,
+        source.find_map(|server| preflight::replica_or_sentinel_warning(server, pauses))?,
         source.find_map(|server| preflight::cluster_clock_ahead_warning(server, cluster))?,
     ];
     for obstacle in obstacles.into_iter().flatten() {
@@ -223,18 +236,47 @@ impl LiveImport<'_> {
         }
     }
 
-    /// Performs the cutover. Returns when the source's writes are paused, and all its changes are applied.
-    fn cut_over(&mut self, compares_all: bool) -> anyhow::Result<(WritePause, ImportSummary)> {
+    /// Performs the cutover. Returns when the selected keys are no longer written, and all its changes are applied.
+    fn cut_over(&mut self, compares_all: bool) -> anyhow::Result<(Option<WritePause>, ImportSummary)> {
         self.catch_up_with_source()?;
         if self.can_compare {
             self.prepare_cutover(compares_all)?;
         }
+        while !self.pauses {
+            self.follow_until_writers_stop()?;
+            match self.apply_and_verify_final_changes()? {
+                Some(summary) => return Ok((None, summary)),
+                None => self.report.print_message(STILL_WRITTEN_MESSAGE),
+            }
+        }
         let hold = self.pause_writes()?;
-        match self.apply_and_verify_final_changes() {
-            Ok(summary) => Ok((hold, summary)),
+        let summary = (0..FINAL_COMPARISONS_MAX).find_map(|_| self.apply_and_verify_final_changes().transpose());
+        match summary
+            .unwrap_or_else(|| Err(anyhow!("the source accepts writes although it was told to hold them back")))
+        {
+            Ok(summary) => Ok((Some(hold), summary)),
             Err(error) => {
                 hold.resume_writes();
                 Err(error)
+            }
+        }
+    }
+
+    /// Applies and compares changes until the operator says that the writers of the selected keys have stopped.
+    fn follow_until_writers_stop(&mut self) -> anyhow::Result<()> {
+        while let Some(obstacle) =
+            self.sides.source.find_map(|server| preflight::replica_or_sentinel_warning(server, false))?
+        {
+            self.wait_on_blocked_cutover(obstacle)?;
+        }
+        loop {
+            self.operator.show(&ImportPhase::StoppingWriters);
+            if self.operator.wants_next_step() {
+                return Ok(());
+            }
+            self.follower.apply_next_replication_chunks(POLL_INTERVAL)?;
+            if self.follower.unverified_keys().keys.count() > CUTOVER_UNVERIFIED_KEYS_MAX {
+                self.reverify_recently_written_keys()?;
             }
         }
     }
@@ -295,7 +337,8 @@ impl LiveImport<'_> {
         self.follower.unverified_keys().begin_cutover();
         self.follower.unverified_keys().is_all |= compares_all || self.report.has_vector_sets();
         self.deadlines.set_postponing(false);
-        let mut restorer = ExpiryRestorer::new(&self.options.target, self.deadlines.postponed_expiry_kinds());
+        let mut restorer =
+            ExpiryRestorer::new(&self.options.target, self.deadlines.postponed_expiry_kinds(), self.follower.applier());
         while restorer.restore_next_scan_page(self.follower.applier(), self.operator)? {
             self.follower.apply_next_replication_chunks(Duration::ZERO)?;
         }
@@ -329,7 +372,7 @@ impl LiveImport<'_> {
             let obstacle = match self
                 .sides
                 .source
-                .find_map(preflight::replica_or_sentinel_warning)?
+                .find_map(|server| preflight::replica_or_sentinel_warning(server, true))?
                 .or(heard)
                 .or(self.cluster_clock_ahead_warning()?)
             {
@@ -361,38 +404,42 @@ impl LiveImport<'_> {
         Ok(())
     }
 
-    /// Applies the source's last writes to the cluster, and checks that the written keys match on both sides. The source's writes must
-    /// already be paused.
-    fn apply_and_verify_final_changes(&mut self) -> anyhow::Result<ImportSummary> {
-        for _ in 0..FINAL_COMPARISONS_MAX {
-            self.catch_up_with_source()?;
-            let changes = self.follower.progress().changes;
-            let different = self.run_final_comparisons()?;
-            self.merge_function_libraries()?;
-            let KeyComparer { source, cluster, .. } = &mut self.sides;
-            let missing_users = source.find_map(|server| preflight::find_missing_users(server, cluster))?;
-            let missing_indexes = source.find_map(|server| indexes::find_missing_indexes(server, cluster))?;
+    /// Applies the source's last writes to the cluster, and checks that the written keys match on both sides. Returns `None` if the source
+    /// has written selected keys meanwhile.
+    fn apply_and_verify_final_changes(&mut self) -> anyhow::Result<Option<ImportSummary>> {
+        self.catch_up_with_source()?;
+        let writes = self.follower.write_count(self.pauses);
+        let different = self.run_final_comparisons()?;
+        self.merge_function_libraries()?;
+        let KeyComparer { source, cluster, .. } = &mut self.sides;
+        let missing_users = source.find_map(|server| preflight::find_missing_users(server, cluster))?;
+        let missing_indexes = match self.options.selection.takes_search() {
+            true => source.find_map(|server| indexes::find_missing_indexes(server, cluster))?,
+            false => None,
+        };
+        if self.pauses {
             source.members().iter_mut().try_for_each(|member| pause_server_writes(&mut member.connection))?;
-            source.refresh_slot_map()?;
-            self.catch_up_with_source()?;
-            if self.follower.progress().changes != changes {
-                ensure!(self.can_compare, "the source has accepted writes while deadlines were restored");
-                continue;
-            }
-            self.deadlines.set_postponed_expiry_kinds(PostponedExpiryKinds::Nothing);
-            ensure!(
-                self.can_compare || self.report.lost_reply_count() == 0,
-                "replies were lost when a node failed, so commands may have been refused unnoticed: give the source's user the rights \
-                 for a comparison, and start the import again"
-            );
-            let is_repaired = self.can_compare && different.count == 0;
-            let mut refused =
-                if is_repaired { self.report.unrepairable_commands() } else { self.report.refused_commands() };
-            refused.append(missing_indexes.unwrap_or_default());
-            let keeps_keys = self.follower.applier().keeps_existing_keys();
-            return Ok(ImportSummary { refused, different, keeps_keys, missing_users, ..ImportSummary::default() });
+        } else {
+            std::thread::sleep(QUIET_TIME_MIN);
         }
-        bail!("the source accepts writes although it was told to hold them back")
+        source.refresh_slot_map()?;
+        self.catch_up_with_source()?;
+        if self.follower.write_count(self.pauses) != writes {
+            ensure!(self.can_compare, "the source has accepted writes while deadlines were restored");
+            return Ok(None);
+        }
+        self.deadlines.set_postponed_expiry_kinds(PostponedExpiryKinds::Nothing);
+        ensure!(
+            self.can_compare || self.report.lost_reply_count() == 0,
+            "replies were lost when a node failed, so commands may have been refused unnoticed: give the source's user the rights \
+                 for a comparison, and start the import again"
+        );
+        let is_repaired = self.can_compare && different.count == 0;
+        let mut refused =
+            if is_repaired { self.report.unrepairable_commands() } else { self.report.refused_commands() };
+        refused.append(missing_indexes.unwrap_or_default());
+        let keeps_keys = self.follower.applier().keeps_existing_keys();
+        Ok(Some(ImportSummary { refused, different, keeps_keys, missing_users, ..ImportSummary::default() }))
     }
 
     fn run_final_comparisons(&mut self) -> anyhow::Result<CappedListing> {

@@ -105,7 +105,7 @@ impl ParallelKeyLoader {
     /// Queues a RESTORE command for a worker thread. The command must use ABSTTL, and may be executed more than once if a connection is
     /// lost.
     pub(crate) fn queue_restore(&mut self, command: Command) -> anyhow::Result<()> {
-        self.databases.check_database_exists(&self.target, &command)?;
+        self.databases.check_database_exists(&self.target, command.database)?;
         if self.queue.as_ref().is_none_or(|queue| queue.send(command).is_err()) {
             return Err(self.join_failed_workers());
         }

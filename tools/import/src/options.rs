@@ -3,6 +3,7 @@
 use std::path::PathBuf;
 
 use dstore_resp_client::Target;
+use dstore_transfer::selection::Selection;
 
 use crate::source::SourceServer;
 
@@ -36,7 +37,11 @@ pub struct Options {
     pub source: Source,
     /// The cluster to import into.
     pub target: Target,
-    /// The policy for keys that the cluster already has.
+    /// The keys to copy, and their databases in the cluster.
+    pub selection: Selection,
+    /// Whether the switch pauses all writes of the source. By default it does, unless the source has keys that are not selected.
+    pub pauses: Option<bool>,
+    /// The policy for selected keys that the cluster already has.
     pub existing: ExistingDataPolicy,
     /// Number of connections that load keys.
     pub connections: usize,

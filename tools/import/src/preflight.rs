@@ -36,14 +36,17 @@ pub(crate) fn fetch_replication_offset(source: &mut Connection) -> anyhow::Resul
 }
 
 /// Returns a message for the operator if pausing this source would not stop all writes. That happens if the source is a replica, or if
-/// Sentinel monitors the source and would fail over during the pause.
-pub(crate) fn replica_or_sentinel_warning(source: &mut Connection) -> anyhow::Result<Option<String>> {
+/// Sentinel monitors the source and would fail over during the pause. Without `pauses`, only a replica counts, since it may lag.
+pub(crate) fn replica_or_sentinel_warning(source: &mut Connection, pauses: bool) -> anyhow::Result<Option<String>> {
     let info = source.info("replication")?;
     if let (Some(host), Some(port)) = (info_field(&info, "master_host"), info_field(&info, "master_port")) {
         return Ok(Some(format!(
             "the source is a replica, and cannot hold back the writes of its primary. For the switch, end this import and start it with \
              the primary, {host}:{port}: it continues where it was"
         )));
+    }
+    if !pauses {
+        return Ok(None);
     }
     let is_watched = match source.call_if_supported(&["PUBSUB", "NUMSUB", SENTINEL_CHANNEL])? {
         Some(reply) => parse_integer(find_named_field(&reply, SENTINEL_CHANNEL)?)? > 0,
@@ -117,15 +120,9 @@ pub(crate) fn missing_function_load_commands(
     source: &mut Connection,
     cluster: &mut Connection,
 ) -> anyhow::Result<Vec<Command>> {
-    let libraries = |side: &mut Connection| match side.call_if_supported(&["FUNCTION", "LIST", "WITHCODE"])? {
-        Some(reply) => parse_array(&reply)?
-            .iter()
-            .map(|library| parse_string(find_named_field(library, "library_code")?))
-            .collect(),
-        None => anyhow::Ok(Vec::new()),
-    };
-    let (theirs, ours) = (libraries(source)?, libraries(cluster)?);
-    let missing = theirs.iter().filter(|code| !ours.contains(code));
+    let (theirs, ours) =
+        (source.fetch_libraries()?.unwrap_or_default(), cluster.fetch_libraries()?.unwrap_or_default());
+    let missing = theirs.iter().filter(|(name, code)| ours.get(*name) != Some(code)).map(|(_, code)| code);
     Ok(missing.map(|code| Command::new(0, &[b"FUNCTION", b"LOAD", b"REPLACE", code])).collect())
 }
 

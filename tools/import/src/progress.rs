@@ -52,14 +52,16 @@ pub enum ImportPhase {
     },
     /// The cutover is on hold because it is unsafe for the given reason. The import resumes the cutover once the problem is resolved.
     Blocked(String),
-    /// The source's writes are paused, and the cluster has all data: applications can switch to the cluster.
+    /// The switch pauses nothing, and waits until the operator has stopped the writers of the selected keys.
+    StoppingWriters,
+    /// The selected keys are no longer written, and the cluster has all data: applications can switch to the cluster.
     Ready {
-        /// How long writes to the source have been paused so far.
-        held: Duration,
+        /// How long writes to the source have been paused so far, if they are.
+        held: Option<Duration>,
         /// Whether the source may have users that the cluster lacks.
         lacks_users: bool,
     },
-    /// The source's writes are paused, but the cluster does not have the same data.
+    /// The selected keys are no longer written, but the cluster does not have the same data.
     Incomplete {
         /// The number of keys that differ between the source and the cluster.
         different: u64,
@@ -119,6 +121,8 @@ pub struct ImportSummary {
     pub doubts: Vec<Doubt>,
     /// Whether the source is still running when the import ends, and so will accept writes again after the write pause.
     pub source_goes_on: bool,
+    /// Whether the switch has paused the source's writes.
+    pub has_paused: bool,
 }
 
 impl ImportSummary {

@@ -17,7 +17,7 @@ use crate::options::{ExistingDataPolicy, Options};
 use crate::preflight::check_eviction_is_accepted;
 use crate::progress::{DoubtKind, ImportOperator, ImportPhase, ImportSummary, RdbLoadProgress};
 use crate::snapshot::{READ_CHUNK_BYTES, load_rdb_snapshot};
-use crate::translate::translate_replicated_command;
+use crate::translate::{select_command, translate_replicated_command};
 
 /// Imports the RDB or append-only data at `path`, which may be a single file, an AOF manifest or a directory.
 pub(crate) fn import_files(
@@ -95,13 +95,20 @@ fn import_file(
     changes.feed(&rest);
     let (mut chunk, lost_replies) = (vec![0; READ_CHUNK_BYTES], applier.report().lost_reply_count());
     loop {
-        while let Some(mut change) = changes.next()? {
+        while let Some(change) = changes.next()? {
             ensure!(
                 !applier.adds_only_missing_keys(),
                 "the keys before its first command are loaded, but {AOF_UNSUPPORTED_ERROR}"
             );
-            applier.report().assign_change_number(&mut change.commands);
-            for command in change.commands {
+            let mut commands = Vec::new();
+            for command in &change.commands {
+                match select_command(command, &options.selection) {
+                    Ok(selected) => commands.extend(selected),
+                    Err(inseparable) => applier.report().record_refused_command(command, inseparable.why),
+                }
+            }
+            applier.report().assign_change_number(&mut commands);
+            for command in commands {
                 translate_replicated_command(command, deadlines, applier)
                     .into_iter()
                     .try_for_each(|command| applier.queue_command(command))?;

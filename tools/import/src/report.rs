@@ -144,6 +144,9 @@ impl ImportReport {
     /// Counts one source transaction as applied, and tags `commands` with the transaction's number. If the cluster later refuses one of the
     /// commands, the tag lets the report remove the transaction from the count.
     pub(crate) fn assign_change_number(&self, commands: &mut [Command]) {
+        if commands.is_empty() {
+            return;
+        }
         let number = self.state().counts.next_change_number();
         for command in commands {
             command.change = Some(number);

@@ -78,7 +78,11 @@ pub(crate) fn load_rdb_snapshot(
                 )?);
             }
             Some(Event::Key { key, kind, deadline_ms }) => {
-                let key = &Key { database, name: Bytes::copy_from_slice(&key.text()) };
+                let Some(key) = &options.selection.place(Key { database, name: Bytes::copy_from_slice(&key.text()) })
+                else {
+                    skip_value(&mut reader, &mut feed)?;
+                    continue;
+                };
                 let value =
                     PendingRdbValue { key, deadline_ms, version, kind, deadlines, directory: &options.directory };
                 load_key(&value, &mut reader, &mut feed, (applier, &mut loader), options)?;
@@ -97,6 +101,18 @@ pub(crate) fn load_rdb_snapshot(
     operator.show(&ImportPhase::Loading(*progress));
     loader.finish()?;
     Ok(LoadedRdb { rest: reader.rest().to_vec(), database: stream_database, unread_indexes })
+}
+
+/// Reads past the value of a key that is not selected.
+fn skip_value(reader: &mut FileReader, feed: &mut RdbFeeder<'_>) -> anyhow::Result<()> {
+    loop {
+        match reader.next().context("the RDB cannot be read")? {
+            None => feed(reader)?,
+            Some(Event::Element(_)) => {}
+            Some(_) => return Ok(()),
+        }
+        reader.value_bytes().clear();
+    }
 }
 
 /// Copies one key, and reports it if it is skipped or refused. Small values go to the `ParallelKeyLoader`, which does its own reporting.

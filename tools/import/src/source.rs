@@ -90,7 +90,7 @@ impl SourceServer {
             );
         }
         if database.is_some() {
-            bail!("{URL_SYNTAX_ERROR}; all its databases are copied");
+            bail!("{URL_SYNTAX_ERROR}: select a database with --db");
         }
         Ok(SourceServer { address, login, has_tls, dial: Arc::new(Client::connect) })
     }

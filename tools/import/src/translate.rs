@@ -6,12 +6,21 @@ use dstore_rdb::{VectorSetReader, seal_payload};
 use dstore_resp::{CommandFlags, Group, resolve};
 use dstore_resp_client::reply::parse_number;
 use dstore_transfer::command::{Command, equals_any_ignore_case};
+use dstore_transfer::selection::{Inseparable, Selection};
 
 use crate::applier::TransactionApplier;
 use crate::deadlines::ExpiryPostponer;
 use crate::definitions;
 
 pub(crate) const DELETES_KEPT_KEYS_ERROR: &str = "it would delete the keys that --existing keep keeps";
+
+/// Returns what a command of the source means for the selected keys in the cluster. `shared` judges search definitions later.
+pub(crate) fn select_command(command: &Command, selection: &Selection) -> Result<Vec<Command>, Inseparable> {
+    if definitions::translate_search_definition(command).is_none() {
+        return selection.translate(command.clone());
+    }
+    Ok(Vec::from_iter(selection.destination(0).map(|_| command.clone())))
+}
 
 /// Rewrites a replicated command into commands for the cluster. A command that cannot be copied is reported as refused, and yields none.
 pub(crate) fn translate_replicated_command(

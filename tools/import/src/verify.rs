@@ -25,7 +25,6 @@ use dstore_resp::hash_slot;
 use dstore_transfer::command::{Command, Key};
 use dstore_transfer::compare::{FetchedValue, rdb_version_for_type};
 use dstore_transfer::key_set::{KEYS_PER_READ_BATCH, SpillingKeySet};
-use dstore_transfer::scan::KeyspaceScan;
 
 use crate::applier::CHECKPOINT_KEY;
 use crate::compare::{KeyComparer, KeyComparisonResult, KeyDifference};
@@ -100,7 +99,7 @@ impl KeyVerificationRound<'_, '_> {
             );
             return Ok(());
         }
-        let mut scan = KeyspaceScan::of_all_target_databases();
+        let mut scan = self.follower.applier().scan_of_selected_keys();
         while let Some((database, names)) = scan.next_key_page(&mut self.sides.cluster)? {
             for name in names
                 .into_iter()
@@ -114,27 +113,19 @@ impl KeyVerificationRound<'_, '_> {
     }
 
     fn compare_all_keys(&mut self) -> anyhow::Result<CappedListing> {
-        let members = self.sides.source.members().iter_mut();
-        let databases = members
-            .map(|member| member.connection.fetch_key_counts_by_database())
-            .collect::<anyhow::Result<Vec<_>>>()?;
-        let keys_total = databases.iter().flatten().fold(0, |sum: u64, (_, keys)| sum.saturating_add(*keys));
-        let (mut keys, mut different) = (0, CappedListing::default());
-        for (at, databases) in databases.iter().enumerate() {
-            let mut scan = KeyspaceScan::new(databases.iter().map(|(database, _)| *database));
-            while let Some((database, names)) = scan.next_key_page(&mut self.sides.source.members()[at].connection)? {
-                keys += names.len() as u64;
-                self.operator.show(&ImportPhase::Comparing { keys, keys_total });
-                for names in names.chunks(KEYS_PER_READ_BATCH) {
-                    different.append(self.compare_and_repair_keys(database, names)?);
-                }
+        let (mut scan, mut keys, mut different) = (self.sides.scan_source()?, 0, CappedListing::default());
+        while let Some((database, names)) = self.sides.next_source_page(&mut scan)? {
+            keys += names.len() as u64;
+            self.operator.show(&ImportPhase::Comparing { keys, keys_total: scan.keys_total });
+            for names in names.chunks(KEYS_PER_READ_BATCH) {
+                different.append(self.compare_and_repair_keys(database, names)?);
             }
         }
         Ok(different)
     }
 
     fn find_keys_absent_from_source(&mut self) -> anyhow::Result<()> {
-        let mut scan = KeyspaceScan::of_all_target_databases();
+        let mut scan = self.follower.applier().scan_of_selected_keys();
         while let Some((database, mut names)) = scan.next_key_page(&mut self.sides.cluster)? {
             names.retain(|name| database != 0 || name != CHECKPOINT_KEY);
             if names.is_empty() {

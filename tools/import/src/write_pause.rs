@@ -17,6 +17,11 @@ pub(crate) const PAUSE_DURATION: Duration = Duration::from_secs(20);
 /// paused primary, and unpauses the others. The timeout doubles each time it expires.
 const PAUSE_CONFIRMATION_TIMEOUT: Duration = Duration::from_millis(250);
 
+/// A switch without a pause is ready only after the selected keys were not written for this time.
+pub(crate) const QUIET_TIME_MIN: Duration = Duration::from_secs(1);
+pub(crate) const NO_PAUSE_MESSAGE: &str = "the switch will pause no writes, because a server can pause only all of them (--pause all). It will ask you to stop the writers of the selected keys";
+pub(crate) const STILL_WRITTEN_MESSAGE: &str = "not ready: keys that are copied are still written";
+
 /// Keeps writes paused on the source servers: background threads renew `CLIENT PAUSE` until this value is dropped. The pause can expire
 /// while this process is suspended, so only the replication streams show whether the source has accepted a write.
 pub(crate) struct WritePause {

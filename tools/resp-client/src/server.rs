@@ -1,5 +1,6 @@
 //! What the tools ask a server about itself: its commands, settings, databases and time.
 
+use std::collections::BTreeMap;
 use std::time::SystemTime;
 
 use bytes::Bytes;
@@ -8,7 +9,7 @@ use dstore_resp::{DATABASES, DatabaseCount, Reply};
 use crate::client::Client;
 use crate::connection::Connection;
 use crate::error::{Unusable, is_permanent_error, is_permanent_error_reply, is_redirect};
-use crate::reply::{parse_number, parse_strings, unexpected_reply_error};
+use crate::reply::{find_named_field, parse_array, parse_number, parse_string, parse_strings, unexpected_reply_error};
 
 impl Connection {
     /// The reply to a command in database 0. None if the server does not know or allow the command.
@@ -31,6 +32,14 @@ impl Connection {
         self.call_if_supported(&["FT._LIST"])?.as_ref().map_or(Ok(Vec::new()), parse_strings)
     }
 
+    /// The code of the server's function libraries, by their names. None if it refuses to list them.
+    pub fn fetch_libraries(&mut self) -> anyhow::Result<Option<BTreeMap<Bytes, Bytes>>> {
+        let Some(reply) = self.call_if_supported(&["FUNCTION", "LIST", "WITHCODE"])? else { return Ok(None) };
+        let field = |library, name| parse_string(find_named_field(library, name)?);
+        let read = |library| Ok((field(library, "library_name")?, field(library, "library_code")?));
+        parse_array(&reply)?.iter().map(read).collect::<anyhow::Result<_>>().map(Some)
+    }
+
     /// The names of the cluster's search indexes, which an import could replace. Fails if there are some, and the user may not list them.
     pub fn fetch_indexes_at_risk(&mut self) -> anyhow::Result<Vec<Bytes>> {
         if let Some(names) = self.call_if_supported(&["FT._LIST"])? {
@@ -43,9 +52,11 @@ impl Connection {
         Ok(Vec::new())
     }
 
-    /// Fetches one section of INFO.
+    /// Fetches one section of INFO, or with `default` the usual ones.
     pub fn info(&mut self, section: &str) -> anyhow::Result<String> {
-        self.run_with_retries(0, |client| client.call_text(&["INFO", section]))
+        // Kvrocks does not know the name `default`.
+        let command = if section == "default" { &["INFO"][..] } else { &["INFO", section] };
+        self.run_with_retries(0, |client| client.call_text(command))
     }
 
     /// Reads a setting with CONFIG GET. None if the setting is unknown, or the server refuses the command.

@@ -4,13 +4,15 @@ use bytes::Bytes;
 
 /// Something that a log says has changed.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum ClusterChange {
+pub enum LoggedChange {
     /// A key was written or removed.
     Key {
         /// The key's database.
         database: u64,
         /// The key's name.
         name: Bytes,
+        /// Whether the change may be only the expiry of the key or of its fields, which a copy repeats by itself.
+        may_be_expiry: bool,
     },
     /// A database was emptied.
     Flush {
@@ -27,7 +29,7 @@ pub enum ClusterChange {
 }
 
 /// A callback that receives changes.
-pub type ChangeSink<'a> = dyn FnMut(ClusterChange) + 'a;
+pub type ChangeSink<'a> = dyn FnMut(LoggedChange) + 'a;
 
 /// The logs of a cluster.
 pub trait ChangeLog: Send {

@@ -25,7 +25,7 @@ use super::{Import, assert_has, call, compare, compare_exactly, requirements, st
 /// A target with this limit gets values from 256 KiB on in pieces.
 const SMALL_ARGUMENTS: [&str; 4] = ["--save", "", "--proto-max-bulk-len", "1mb"];
 
-fn start_export(cluster: &Cluster, target: SocketAddr, flags: &[&str]) -> Import {
+pub(super) fn start_export(cluster: &Cluster, target: SocketAddr, flags: &[&str]) -> Import {
     start_export_to(cluster, &format!("redis://{target}"), flags)
 }
 
@@ -62,7 +62,7 @@ fn send(address: SocketAddr, args: &[&[u8]]) -> Reply {
     reply
 }
 
-fn load_library(address: SocketAddr, name: &str, result: u32) {
+pub(super) fn load_library(address: SocketAddr, name: &str, result: u32) {
     let code = format!("#!lua name={name}\nredis.register_function('{name}', function() return {result} end)");
     send(address, &[b"FUNCTION", b"LOAD", b"REPLACE", code.as_bytes()]);
 }

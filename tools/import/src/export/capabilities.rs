@@ -63,7 +63,7 @@ impl std::error::Error for Unsupported {}
 #[derive(Clone)]
 pub(super) struct TargetCapabilities {
     pub(super) is_dstore: bool,
-    /// How many of the cluster's databases the target has.
+    /// How many databases the target has, up to the number that the export may need.
     pub(super) databases: u64,
     pub(super) argument_bytes_max: usize,
     pub(super) has_search: bool,
@@ -81,7 +81,7 @@ pub(super) struct TargetCapabilities {
 
 impl TargetCapabilities {
     /// Tests the target without changing it. Fails if it can take no data.
-    pub(super) fn probe(target: &mut Connection, cluster_databases: u64) -> anyhow::Result<TargetCapabilities> {
+    pub(super) fn probe(target: &mut Connection, databases_max: u64) -> anyhow::Result<TargetCapabilities> {
         let info = target.info("default")?;
         ensure!(
             info_field(&info, "cluster_enabled") != Some("1"),
@@ -112,7 +112,7 @@ impl TargetCapabilities {
         let argument_bytes_max = target.config_get("proto-max-bulk-len")?.and_then(|text| parse_number(&text));
         Ok(TargetCapabilities {
             is_dstore,
-            databases: target.count_databases(1)?.min(cluster_databases),
+            databases: target.count_databases(1)?.min(databases_max),
             argument_bytes_max: argument_bytes_max.unwrap_or(DEFAULT_ARGUMENT_BYTES_MAX),
             has_search: target.call_if_supported(&["FT._LIST"])?.is_some(),
             has_types_of_redis_7_2,

@@ -24,6 +24,7 @@ use dstore_transfer::module_value;
 use dstore_transfer::old_value::STRING_BYTES_MAX;
 use dstore_transfer::pages::{CopyDestination, PageReader, PageSource};
 use dstore_transfer::pieces::{CommandBuilder, CommandSink};
+use dstore_transfer::selection::Selection;
 use dstore_transfer::staging::{ANY_VERSION, RenameDestination, StagedWrite};
 use dstore_transfer::types::array::{ArrayCommands, ArrayDecoder};
 use dstore_transfer::types::sketch::is_filter;
@@ -51,11 +52,12 @@ const RDB_TYPE_MODULE: u8 = 7;
 /// The beginning of a payload that tells its type, with the id of a module. No payload is shorter.
 const TYPE_BYTES_MAX: usize = 10;
 
-/// Connections to the cluster and to the target.
+/// Connections to the cluster and to the target. Its callers name databases as the cluster numbers them.
 pub(super) struct KeyCopier {
     pub(super) cluster: Connection,
     pub(super) target: Connection,
     pub(super) capabilities: TargetCapabilities,
+    pub(super) selection: Selection,
     /// The directory for temporary files.
     pub(super) directory: PathBuf,
 }
@@ -90,6 +92,11 @@ struct Item {
 }
 
 impl KeyCopier {
+    /// The target's number for a selected database.
+    pub(super) fn destination(&self, database: u64) -> u64 {
+        self.selection.destination(database).unwrap_or(database)
+    }
+
     /// Gives these keys in the target the state that they have in the cluster now.
     pub(super) fn copy(&mut self, database: u64, names: &[Bytes]) -> anyhow::Result<CopyResult> {
         let (began, planned) = (Instant::now(), self.choose_routes(database, names)?);
@@ -108,7 +115,7 @@ impl KeyCopier {
             let bytes = if let Route::Dump(span) = &item.route { span.end - span.start } else { 0 };
             let is_costly = bytes >= COSTLY_PAYLOAD_BYTES || matches!(item.route, Route::Pages);
             if is_costly || queued_bytes >= LARGE_PAYLOAD_BYTES {
-                self.send(&std::mem::take(&mut queued), &mut result)?;
+                self.send(std::mem::take(&mut queued), &mut result)?;
                 queued_bytes = 0;
             }
             if is_costly {
@@ -116,16 +123,19 @@ impl KeyCopier {
                 result.costs.push((item.key.name.clone(), share + began.elapsed()));
             }
         }
-        self.send(&queued, &mut result)?;
+        self.send(queued, &mut result)?;
         let outdated = Vec::from_iter(result.refused.keys().map(|name| Command::new(database, &[b"UNLINK", name])));
-        self.send(&outdated, &mut CopyResult::default())?;
+        self.send(outdated, &mut CopyResult::default())?;
         Ok(result)
     }
 
-    fn send(&mut self, commands: &[Command], result: &mut CopyResult) -> anyhow::Result<()> {
+    fn send(&mut self, mut commands: Vec<Command>, result: &mut CopyResult) -> anyhow::Result<()> {
+        for command in &mut commands {
+            command.database = self.destination(command.database);
+        }
         // A database that the target lacks gets only deletions.
         if commands.first().is_some_and(|first| first.database < self.capabilities.databases) {
-            for (command, refusal) in commands.iter().zip(send_writes(&mut self.target, commands)?) {
+            for (command, refusal) in commands.iter().zip(send_writes(&mut self.target, &commands)?) {
                 result.refused.extend(refusal.map(|refusal| (command.args[1].clone(), refusal)));
             }
         }
@@ -144,7 +154,7 @@ impl KeyCopier {
         let mut items = Vec::new();
         for (name, type_name) in names.iter().zip(self.read_types(database, names)?) {
             let key = Key { database, name: name.clone() };
-            let route = match self.capabilities.check_key(database, &type_name) {
+            let route = match self.capabilities.check_key(self.destination(database), &type_name) {
                 _ if type_name == "none" => Route::Delete,
                 Err(Unsupported(why)) => Route::Refuse(why),
                 Ok(()) if type_name == VECTOR_SET_TYPE => self.route_of_vector_set(&key)?,
@@ -254,7 +264,8 @@ impl KeyCopier {
         Item { key, deadline_ms, .. }: &Item,
         mut payload: Option<(&mut SpooledTempFile, &Range<u64>)>,
     ) -> anyhow::Result<Option<Command>> {
-        let KeyCopier { cluster, target, capabilities, directory } = self;
+        let placed = Key { database: self.destination(key.database), name: key.name.clone() };
+        let KeyCopier { cluster, target, capabilities, directory, .. } = self;
         let is_never_interrupted = || Ok(());
         for _ in 0..STAGING_ATTEMPTS_MAX {
             let pieces = |temporary: &Key, sink: &mut CommandSink<'_>| {
@@ -273,7 +284,7 @@ impl KeyCopier {
                     }
                 }
             };
-            let to = RenameDestination { key, deadline_ms: *deadline_ms, seen: ANY_VERSION };
+            let to = RenameDestination { key: &placed, deadline_ms: *deadline_ms, seen: ANY_VERSION };
             let staged = StagedWrite::new(target, TEMPORARY_KEY_PREFIX, to, &is_never_interrupted);
             match staged.write_temp_key_and_rename(pieces, capabilities.argument_bytes_max).map_err(classify_error)? {
                 None => return Ok(Some(key.build_command("UNLINK", &[]))),
@@ -294,7 +305,7 @@ impl KeyCopier {
     /// Compares keys, and describes those that differ. The two sides are read at different times.
     pub(super) fn compare(&mut self, database: u64, names: &[Bytes]) -> anyhow::Result<Vec<(Bytes, String)>> {
         let types = self.read_types(database, names)?;
-        if database >= self.capabilities.databases {
+        if self.destination(database) >= self.capabilities.databases {
             let existing = names.iter().zip(types).filter(|(_, type_name)| type_name != "none");
             return Ok(existing.map(|(name, _)| (name.clone(), "missing in the target".to_owned())).collect());
         }
@@ -314,13 +325,17 @@ impl KeyCopier {
         types: &[Bytes],
     ) -> anyhow::Result<Vec<(Bytes, String)>> {
         let times = (local_time_ms(), self.capabilities.storable_field_deadline());
-        let read = |side: &mut Connection, is_dstore: bool| {
+        let destination = self.destination(database);
+        let read = |side: &mut Connection, database: u64, is_dstore: bool| {
             // DSTORE would have to build a graph for the DUMP of a vector set.
             let is_dumped = types.iter().map(|type_name| !is_dstore || type_name != VECTOR_SET_TYPE);
             let keys = Vec::from_iter(names.iter().cloned().zip(is_dumped));
             read_cluster_digests(side, database, &keys, times, STRING_BYTES_MAX)
         };
-        let (ours, theirs) = (read(&mut self.cluster, true)?, read(&mut self.target, self.capabilities.is_dstore)?);
+        let (ours, theirs) = (
+            read(&mut self.cluster, database, true)?,
+            read(&mut self.target, destination, self.capabilities.is_dstore)?,
+        );
         let differences_at = |time_ms| {
             let pairs = names.iter().zip(ours.iter().zip(&theirs));
             Vec::from_iter(pairs.filter_map(|(name, (ours, theirs))| {
@@ -332,7 +347,7 @@ impl KeyCopier {
             return Ok(Vec::new());
         }
         let cluster_ms = self.cluster.run_with_retries(database, cluster_time_ms)?;
-        Ok(differences_at(cluster_ms.max(self.target.run_with_retries(database, source_time_ms)?)))
+        Ok(differences_at(cluster_ms.max(self.target.run_with_retries(destination, source_time_ms)?)))
     }
 }
 

@@ -1,6 +1,8 @@
 //! The last step of a live export: it pauses the cluster's writes, copies the last changes, and keeps checking that no write gets through
 //! while the operator moves the applications.
 //!
+//! A pause holds back all writes, so the switch of selected keys usually has none, and the operator stops their writers.
+//!
 //! A node that restarts or is cut off may miss the pause. So only the log shows that the cluster has accepted no write.
 
 use std::time::{Duration, Instant};
@@ -8,13 +10,14 @@ use std::time::{Duration, Instant};
 use anyhow::{bail, ensure};
 use dstore_resp_client::Connection;
 
-use super::changes::Changes;
 use super::mirror::{Mirror, PAUSE_SETTLE_TIME};
 use super::options::ExportOptions;
 use super::preflight::target_clock_ahead_warning;
 use super::progress::{ExportPhase, LiveExportSummary};
 use crate::follow::POLL_INTERVAL;
-use crate::write_pause::{PAUSE_DURATION, WritePause, pause_server_writes, resume_server_writes};
+use crate::write_pause::{
+    PAUSE_DURATION, QUIET_TIME_MIN, STILL_WRITTEN_MESSAGE, WritePause, pause_server_writes, resume_server_writes,
+};
 
 /// The last comparison is repeated at most so often, if writes that began before the pause end during it.
 const FINAL_COMPARISONS_MAX: usize = 10;
@@ -26,12 +29,16 @@ const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 /// Performs the switch, and returns when the operator ends the export. The cluster's writes stay paused for some seconds more.
 pub(super) fn switch(options: &ExportOptions, mirror: &mut Mirror<'_>) -> anyhow::Result<LiveExportSummary> {
     let mut cluster = Connection::to_cluster(&options.cluster).fail_fast();
+    if !options.pauses {
+        let summary = verify_after_writers_stop(mirror)?;
+        return await_operator(mirror, &mut cluster, None, summary);
+    }
     let mut attempts = 0;
     loop {
         let pause = verify_and_pause(options, mirror, &mut cluster)?;
         mirror.set_paused(true);
         let error = match verify_during_pause(mirror, &pause) {
-            Ok(summary) => return await_operator(mirror, &mut cluster, &pause, summary),
+            Ok(summary) => return await_operator(mirror, &mut cluster, Some(&pause), summary),
             Err(error) => error,
         };
         // Applications must not wait while a side is away, or all keys are copied.
@@ -46,17 +53,37 @@ pub(super) fn switch(options: &ExportOptions, mirror: &mut Mirror<'_>) -> anyhow
     }
 }
 
+/// Compares all keys while the cluster serves.
+fn verify_everything(mirror: &mut Mirror<'_>) -> anyhow::Result<()> {
+    // The clocks come first, because a key that expires early after its comparison would stay lost.
+    while let Some(obstacle) = target_clock_ahead_warning(&mut mirror.sides.cluster, &mut mirror.sides.target)? {
+        wait_while_blocked(mirror, obstacle)?;
+    }
+    mirror.verify_everything()
+}
+
+/// Compares all keys, and then asks the operator to stop their writers, until none is written during the last comparison.
+fn verify_after_writers_stop(mirror: &mut Mirror<'_>) -> anyhow::Result<LiveExportSummary> {
+    verify_everything(mirror)?;
+    loop {
+        mirror.follow_until_writers_stop()?;
+        let summary = mirror.verify_remaining_keys()?;
+        std::thread::sleep(QUIET_TIME_MIN);
+        mirror.changes.catch_up()?;
+        if summary.exact_at_ms.is_some() && !mirror.lacks_writes()? {
+            return Ok(summary);
+        }
+        mirror.operator.tell(STILL_WRITTEN_MESSAGE);
+    }
+}
+
 /// Compares all keys while the cluster serves, and then pauses its writes.
 fn verify_and_pause(
     options: &ExportOptions,
     mirror: &mut Mirror<'_>,
     cluster: &mut Connection,
 ) -> anyhow::Result<WritePause> {
-    // The clocks come first, because a key that expires early after its comparison would stay lost.
-    while let Some(obstacle) = target_clock_ahead_warning(&mut mirror.sides.cluster, &mut mirror.sides.target)? {
-        wait_while_blocked(mirror, obstacle)?;
-    }
-    mirror.verify_everything()?;
+    verify_everything(mirror)?;
     loop {
         let error = match WritePause::begin_on([Connection::to_cluster(&options.cluster).fail_fast()].into()) {
             Ok(pause) => return Ok(pause),
@@ -82,7 +109,7 @@ fn verify_during_pause(mirror: &mut Mirror<'_>, pause: &WritePause) -> anyhow::R
         let summary = mirror.verify_remaining_keys()?;
         std::thread::sleep(PAUSE_SETTLE_TIME.saturating_sub(pause.age()));
         mirror.changes.catch_up()?;
-        if mirror.changes.is_empty() {
+        if summary.exact_at_ms.is_some() && !mirror.lacks_writes()? {
             return Ok(summary);
         }
     }
@@ -94,21 +121,27 @@ fn verify_during_pause(mirror: &mut Mirror<'_>, pause: &WritePause) -> anyhow::R
 fn await_operator(
     mirror: &mut Mirror<'_>,
     cluster: &mut Connection,
-    pause: &WritePause,
+    pause: Option<&WritePause>,
     mut summary: LiveExportSummary,
 ) -> anyhow::Result<LiveExportSummary> {
     let (mut confirmed_at, mut is_over) = (Instant::now(), false);
     loop {
-        let has_target_restarted =
-            renew_pause(mirror, cluster, is_over, &mut summary).and_then(|()| mirror.has_target_restarted());
-        check_no_writes(mirror.changes.take()?)?;
+        let caught_up = match pause {
+            Some(_) => renew_pause(mirror, cluster, is_over, &mut summary),
+            None => mirror.changes.catch_up_within(Duration::ZERO),
+        };
+        let has_target_restarted = caught_up.and_then(|()| mirror.has_target_restarted());
+        if mirror.lacks_writes()? {
+            let first = mirror.changes.take_listing()?.lines.into_iter().next().unwrap_or_default();
+            bail!("the cluster has accepted writes again, and the target lacks them. They changed {first}");
+        }
         match has_target_restarted {
             Ok(true) => bail!("the target has restarted after the last comparison, and may have lost keys"),
             Ok(false) if is_over => return Ok(summary),
             Ok(false) => {
                 confirmed_at = Instant::now();
                 mirror.operator.show(&match summary.different.count {
-                    0 => ExportPhase::Ready { held: pause.age() },
+                    0 => ExportPhase::Ready { held: pause.map(WritePause::age) },
                     different => ExportPhase::Incomplete { different },
                 });
             }
@@ -137,11 +170,4 @@ fn renew_pause(
     summary.keeps_waiting_writes = cluster.call_if_supported(&["CLIENT", "KILL", "TYPE", "normal"])?.is_none();
     // This needs several attempts, because the log's connection was closed too.
     mirror.changes.catch_up_within(PAUSE_DURATION)
-}
-
-fn check_no_writes(changes: Changes) -> anyhow::Result<()> {
-    match changes.into_listing()?.lines.first() {
-        Some(first) => bail!("the cluster has accepted writes again, and the target lacks them. They changed {first}"),
-        None => Ok(()),
-    }
 }

@@ -9,12 +9,11 @@ use std::time::{Duration, Instant};
 use anyhow::{bail, ensure};
 use bytes::Bytes;
 use dstore_resp_client::{RETRY_TIMEOUT, cluster_time_ms, info_field};
-use dstore_transfer::command::{Command, Key};
+use dstore_transfer::command::Key;
 use dstore_transfer::key_set::{KEYS_PER_READ_BATCH, SpillingKeySet};
-use dstore_transfer::scan::KeyspaceScan;
+use dstore_transfer::scan::{KeyspaceScan, delete_selected_keys};
 
 use super::capabilities::check_no_eviction;
-use super::changes::{ChangeCollector, Changes};
 use super::copier::{CopyResult, KeyCopier, TEMPORARY_KEY_PREFIX};
 use super::costly::CostlyKeys;
 use super::libraries::copy_libraries;
@@ -22,7 +21,7 @@ use super::options::ExportOptions;
 use super::preflight::count_all_keys;
 use super::progress::{ExportLag, ExportOperator, ExportPhase, LiveExportSummary};
 use super::search::SearchCopier;
-use super::writes::send_write;
+use crate::collector::{ChangeCollector, Changes};
 use crate::follow::POLL_INTERVAL;
 use crate::progress::CappedListing;
 
@@ -59,6 +58,8 @@ pub(super) struct Mirror<'a> {
     pub(super) changes: ChangeCollector,
     pub(super) operator: &'a mut dyn ExportOperator,
     search: SearchCopier,
+    /// The function libraries that this export has added to the target.
+    loaded_libraries: BTreeSet<Bytes>,
     costly: CostlyKeys,
     target_state: TargetState,
     /// Whether the export waits for the operator to begin the switch, and shows its lag meanwhile.
@@ -95,6 +96,7 @@ impl<'a> Mirror<'a> {
             changes,
             operator,
             search: SearchCopier::default(),
+            loaded_libraries: BTreeSet::new(),
             costly: CostlyKeys::default(),
             is_following: false,
             is_verifying: false,
@@ -134,10 +136,10 @@ impl<'a> Mirror<'a> {
     /// Copies the definitions and all keys that the cluster has.
     pub(super) fn copy_everything(&mut self) -> anyhow::Result<()> {
         self.copy_definitions()?;
-        let keys_total = count_all_keys(&mut self.sides.cluster)?;
+        let keys_total = count_all_keys(&mut self.sides.cluster, &self.options.selection)?;
         self.summary.keys = 0;
         self.operator.show(&ExportPhase::Copying { keys: 0, keys_total });
-        self.copy_databases(KeyspaceScan::of_all_target_databases(), &mut |mirror, keys| {
+        self.copy_databases(KeyspaceScan::of_cluster(&self.options.selection), &mut |mirror, keys| {
             mirror.summary.keys += keys;
             mirror.operator.show(&ExportPhase::Copying { keys: mirror.summary.keys, keys_total });
         })
@@ -175,7 +177,8 @@ impl<'a> Mirror<'a> {
     }
 
     fn copy_definitions(&mut self) -> anyhow::Result<Vec<String>> {
-        let mut losses = copy_libraries(&mut self.sides, self.options.has_other_strings_in_redis)?;
+        let mut losses =
+            copy_libraries(&mut self.sides, &mut self.loaded_libraries, self.options.has_other_strings_in_redis)?;
         losses.extend(self.search.copy(&mut self.sides)?);
         losses.iter().for_each(|loss| self.tell_once(format!("not copied: {loss}")));
         Ok(losses)
@@ -215,7 +218,7 @@ impl<'a> Mirror<'a> {
 
     /// Copies the changes that were read from the log so far.
     pub(super) fn copy_collected_changes(&mut self) -> anyhow::Result<()> {
-        let Changes { mut keys, flushed_databases, has_definitions, loss, complete_until } = self.changes.take()?;
+        let Changes { mut keys, flushed_databases, has_definitions, loss, complete_until, .. } = self.changes.take()?;
         let mut loss = self.check_target()?.or(loss).or(self.loss.take());
         if loss.is_none() {
             // The log does not tell how many databases FLUSHALL has emptied.
@@ -262,13 +265,16 @@ impl<'a> Mirror<'a> {
         Ok(read_target_state(&mut self.sides)?.run_id != self.target_state.run_id)
     }
 
-    /// Empties a database of the target. Keys that were written after the cluster's flush may already have been copied, so the cluster's
+    /// Deletes the selected keys of a database in the target. Keys that were written after the cluster's flush may already have been copied, so the cluster's
     /// database is copied again.
     fn copy_flush(&mut self, database: u64) -> anyhow::Result<()> {
-        if database < self.sides.capabilities.databases {
-            send_write(&mut self.sides.target, &Command::new(database, &[b"FLUSHDB", b"ASYNC"]))?;
+        let (selection, destination) = (&self.options.selection, self.sides.destination(database));
+        if destination < self.sides.capabilities.databases {
+            delete_selected_keys(&mut self.sides.target, [destination], &selection.at_destination())?;
         }
-        self.copy_databases(KeyspaceScan::new([database]), &mut |mirror, keys| mirror.summary.changes += keys)
+        self.copy_databases(KeyspaceScan::new([database], selection), &mut |mirror, keys| {
+            mirror.summary.changes += keys
+        })
     }
 
     fn copy_changed_keys(&mut self, keys: &mut SpillingKeySet) -> anyhow::Result<()> {
@@ -303,8 +309,10 @@ impl<'a> Mirror<'a> {
 
     /// Scans the target, and passes the keys that the cluster lacks to `visit`.
     fn visit_keys_only_in_target(&mut self, visit: &mut VisitKeys<'_, 'a>) -> anyhow::Result<()> {
-        let mut scan = KeyspaceScan::new(0..self.sides.capabilities.databases);
-        while let Some((database, names)) = scan.next_key_page(&mut self.sides.target)? {
+        let mut scan =
+            KeyspaceScan::new(0..self.sides.capabilities.databases, &self.options.selection.at_destination());
+        while let Some((destination, names)) = scan.next_key_page(&mut self.sides.target)? {
+            let database = self.options.selection.origin(destination);
             let types = self.sides.read_types(database, &names)?;
             let absent = names.into_iter().zip(types).filter(|(_, type_name)| type_name == "none");
             visit(self, database, &Vec::from_iter(absent.map(|(name, _)| name)))?;
@@ -331,8 +339,8 @@ impl<'a> Mirror<'a> {
 
     /// Compares all keys, and queues those that differ for `copy_and_verify_changes`.
     fn compare_all_keys(&mut self) -> anyhow::Result<()> {
-        let (mut keys, keys_total) = (0, count_all_keys(&mut self.sides.cluster)?);
-        let mut scan = KeyspaceScan::of_all_target_databases();
+        let (mut keys, keys_total) = (0, count_all_keys(&mut self.sides.cluster, &self.options.selection)?);
+        let mut scan = KeyspaceScan::of_cluster(&self.options.selection);
         while let Some((database, names)) = scan.next_key_page(&mut self.sides.cluster)? {
             self.operator.show(&ExportPhase::Comparing { keys, keys_total });
             keys += names.len() as u64;
@@ -398,9 +406,31 @@ impl<'a> Mirror<'a> {
             summary = self.verify_remaining_keys()?;
         }
         if summary.exact_at_ms.is_none() {
-            summary.written_meanwhile = self.changes.take()?.into_listing()?;
+            summary.written_meanwhile = self.changes.take_listing()?;
         }
         Ok(summary)
+    }
+
+    /// Whether the target lacks a change that was read from the log so far. Both sides expire keys and fields by themselves.
+    pub(super) fn lacks_writes(&mut self) -> anyhow::Result<bool> {
+        let Mirror { changes, sides, .. } = self;
+        changes.has_writes(&mut |database, names| {
+            Ok(sides.compare(database, names)?.into_iter().map(|(name, _)| name).collect())
+        })
+    }
+
+    /// Copies and compares changes until the operator says that the writers of the selected keys have stopped.
+    pub(super) fn follow_until_writers_stop(&mut self) -> anyhow::Result<()> {
+        loop {
+            self.operator.show(&ExportPhase::StoppingWriters);
+            if self.operator.wants_next_step() {
+                return Ok(());
+            }
+            if self.changes.key_count() > PAUSED_KEYS_MAX {
+                self.copy_and_verify_changes()?;
+            }
+            std::thread::sleep(POLL_INTERVAL);
+        }
     }
 
     /// Runs one more round, and returns the result. It is exact unless the cluster was written meanwhile.
@@ -421,7 +451,7 @@ impl<'a> Mirror<'a> {
         if let Some(why) = self.check_target()? {
             bail!("{why} during the last comparison, and may have lost keys");
         }
-        let exact_at_ms = self.changes.is_empty().then_some(time_ms);
+        let exact_at_ms = (!self.lacks_writes()?).then_some(time_ms);
         // While the cluster is written, a key that it has just deleted is only in the target too.
         if exact_at_ms.is_some() {
             different.append(extra);

@@ -12,7 +12,6 @@
 //! |---|---|
 //! | `options`, `progress` | the interface to the command line |
 //! | `capabilities`, `preflight` | what the target can hold; the checks and warnings at the start |
-//! | `changes` | collects the changes that the logs name, on a thread of its own |
 //! | `copier`, `writes` | copy and compare keys; send writes to the target |
 //! | `libraries`, `search` | function libraries; search indexes, aliases and dictionaries |
 //! | `series` | the time series that an old module must not get |
@@ -23,7 +22,6 @@
 //! Start with [`export`].
 
 mod capabilities;
-mod changes;
 mod copier;
 mod costly;
 mod cutover;
@@ -40,12 +38,12 @@ use dstore_resp_client::Connection;
 use dstore_transfer::changes::ChangeLog;
 
 use self::capabilities::TargetCapabilities;
-use self::changes::ChangeCollector;
 use self::copier::KeyCopier;
 use self::mirror::Mirror;
 pub use self::options::ExportOptions;
 pub use self::progress::{ExportLag, ExportOperator, ExportPhase, LiveExportSummary};
 pub use self::series::newer_series_feature;
+use crate::collector::ChangeCollector;
 
 /// Copies the cluster into the target. With [`ExportOptions::follows`], it goes on until the operator has moved the applications.
 ///
@@ -60,14 +58,22 @@ pub fn export(
     preflight::check_different_servers(options)?;
     let mut cluster = Connection::to_cluster(&options.cluster).with_wait_notices(operator.messenger());
     let mut target = Connection::to_export_target(&options.target).with_wait_notices(operator.messenger());
-    let capabilities = TargetCapabilities::probe(&mut target, cluster.count_cluster_databases()?)?;
+    let needed =
+        options.selection.named_databases().map(|(_, to)| to + 1).fold(cluster.count_cluster_databases()?, u64::max);
+    let capabilities = TargetCapabilities::probe(&mut target, needed)?;
     preflight::check_and_warn(options, &mut cluster, &mut target, &capabilities, operator)?;
     // The log is read before the target is emptied, so that a missing right destroys nothing.
-    let changes = ChangeCollector::start(log, &options.directory)?;
+    let changes = ChangeCollector::start(log, &options.selection, &options.directory)?;
     if options.deletes_existing {
-        preflight::delete_existing_data(&mut target)?;
+        preflight::delete_existing_data(&mut target, &capabilities, &options.selection)?;
     }
-    let sides = KeyCopier { cluster, target, capabilities, directory: options.directory.clone() };
+    let sides = KeyCopier {
+        cluster,
+        target,
+        capabilities,
+        selection: options.selection.clone(),
+        directory: options.directory.clone(),
+    };
     let mut mirror = Mirror::new(options, sides, changes, operator)?;
     mirror.copy_everything()?;
     if options.follows {

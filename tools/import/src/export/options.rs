@@ -3,6 +3,7 @@
 use std::path::PathBuf;
 
 use dstore_resp_client::Target;
+use dstore_transfer::selection::Selection;
 
 /// The settings of one live export.
 pub struct ExportOptions {
@@ -10,7 +11,11 @@ pub struct ExportOptions {
     pub cluster: Target,
     /// The server to write to.
     pub target: Target,
-    /// Whether the target's data is deleted first. Otherwise a target with data is refused.
+    /// The keys to copy, and their databases in the target.
+    pub selection: Selection,
+    /// Whether the switch pauses all writes of the cluster. Otherwise the operator stops the writers of the selected keys.
+    pub pauses: bool,
+    /// Whether the target's data is deleted first, as far as it is selected. Otherwise a target with such data is refused.
     pub deletes_existing: bool,
     /// Whether the export goes on after the first copy, until the operator switches.
     pub follows: bool,

@@ -8,16 +8,19 @@ use dstore_resp_client::reply::{parse_integer, parse_number, parse_strings};
 use dstore_resp_client::{
     Connection, FIRST_CONNECT_TIMEOUT, Target, cluster_time_ms, has_error_code, info_field, source_time_ms,
 };
-use dstore_transfer::command::{Command, format_key_name};
+use dstore_transfer::command::{Command, Key, format_key_name};
+use dstore_transfer::scan::{KeyspaceScan, delete_selected_keys};
+use dstore_transfer::selection::Selection;
 
 use super::capabilities::TargetCapabilities;
-use super::libraries::read_libraries;
 use super::options::ExportOptions;
 use super::progress::ExportOperator;
 use super::search::read_other_names;
 use super::series::check_no_newer_series;
 use super::writes::send_write;
 use crate::applier::CHECKPOINT_KEY;
+use crate::definitions::SEARCH_LEFT_OUT_MESSAGE;
+use crate::write_pause::NO_PAUSE_MESSAGE;
 
 /// How far the target's clock may be ahead of the cluster's. Keys expire early by that time.
 const TARGET_CLOCK_AHEAD_MS_MAX: i64 = 2_000;
@@ -56,13 +59,20 @@ pub(super) fn check_and_warn(
         cluster.run_with_retries(0, |client| client.call(&["EXISTS", CHECKPOINT_KEY]))? == Reply::Integer(0),
         "an import into the cluster is not finished: complete it, or give it up with dstore import --restore-deadlines"
     );
-    if !options.deletes_existing {
-        check_empty(target, capabilities)?;
+    let (selection, cluster_databases) = (&options.selection, cluster.count_cluster_databases()?);
+    for (from, to) in selection.named_databases() {
+        ensure!(from < cluster_databases, "the cluster has no database {from}");
+        ensure!(to < capabilities.databases, "the target has no database {to}");
+    }
+    match (options.deletes_existing, selection.is_everything()) {
+        (true, _) => {}
+        (false, true) => check_empty(target, capabilities)?,
+        (false, false) => check_no_selected_data(target, capabilities, selection)?,
     }
     if capabilities.has_old_time_series {
-        check_no_newer_series(cluster)?;
+        check_no_newer_series(cluster, selection)?;
     }
-    let mut lines = describe_missing_features(cluster, capabilities)?;
+    let mut lines = describe_missing_features(cluster, capabilities, selection)?;
     lines.extend(find_missing_users(cluster, target)?);
     for name in ["notify-keyspace-events", "maxmemory-policy"] {
         if let Some((ours, _)) =
@@ -81,7 +91,9 @@ pub(super) fn check_and_warn(
     }
     let warnings = [memory_warning(target)?, clock_warning];
     lines.extend(warnings.into_iter().flatten().map(|warning| format!("warning: {warning}")));
-    if options.follows && cluster.call_if_supported(&["CLIENT", "PAUSE", "0", "WRITE"])?.is_none() {
+    if options.follows && !options.pauses {
+        lines.push(NO_PAUSE_MESSAGE.to_owned());
+    } else if options.follows && cluster.call_if_supported(&["CLIENT", "PAUSE", "0", "WRITE"])?.is_none() {
         lines.push("warning: the cluster refuses CLIENT PAUSE, which the switch needs".to_owned());
     }
     lines.iter().for_each(|line| operator.tell(line));
@@ -92,7 +104,7 @@ fn check_empty(target: &mut Connection, capabilities: &TargetCapabilities) -> an
     // DSTORE's INFO may lag, and only Redis's shows databases beyond the cluster's.
     let listed: u64 = target.fetch_key_counts_by_database()?.iter().map(|(_, keys)| keys).sum();
     let keys = count_keys(target, 0..capabilities.databases)?.max(if capabilities.is_dstore { 0 } else { listed });
-    let libraries = read_libraries(target)?.unwrap_or_default().len();
+    let libraries = target.fetch_libraries()?.unwrap_or_default().len();
     let indexes = target.fetch_search_index_names()?.len();
     ensure!(
         keys == 0 && libraries == 0 && indexes == 0,
@@ -109,15 +121,39 @@ fn check_empty(target: &mut Connection, capabilities: &TargetCapabilities) -> an
     Ok(())
 }
 
-/// Deletes the target's keys. Its libraries and indexes go when the cluster's are copied.
-pub(super) fn delete_existing_data(target: &mut Connection) -> anyhow::Result<()> {
-    send_write(target, &Command::new(0, &[b"FLUSHALL", b"ASYNC"]))
+fn check_no_selected_data(
+    target: &mut Connection,
+    capabilities: &TargetCapabilities,
+    selection: &Selection,
+) -> anyhow::Result<()> {
+    const ADVICE: &str = "--existing delete deletes all that is selected there";
+    let mut scan = KeyspaceScan::new(0..capabilities.databases, &selection.at_destination());
+    while let Some((database, mut names)) = scan.next_key_page(target)? {
+        if let Some(name) = names.pop() {
+            bail!("the target has selected keys already, such as {}. {ADVICE}", Key { database, name });
+        }
+    }
+    let has_indexes = selection.takes_search() && !target.fetch_search_index_names()?.is_empty();
+    ensure!(!has_indexes, "the target has search indexes already. {ADVICE}");
+    Ok(())
 }
 
-/// The number of a cluster's keys.
-pub(super) fn count_all_keys(cluster: &mut Connection) -> anyhow::Result<u64> {
-    let databases = cluster.count_cluster_databases()?;
-    count_keys(cluster, 0..databases)
+/// Deletes the target's keys, as far as they are selected. Its libraries and indexes go when the cluster's are copied.
+pub(super) fn delete_existing_data(
+    target: &mut Connection,
+    capabilities: &TargetCapabilities,
+    selection: &Selection,
+) -> anyhow::Result<()> {
+    if selection.is_everything() {
+        return send_write(target, &Command::new(0, &[b"FLUSHALL", b"ASYNC"]));
+    }
+    delete_selected_keys(target, 0..capabilities.databases, &selection.at_destination())
+}
+
+/// The number of all keys in the selected databases of a cluster.
+pub(super) fn count_all_keys(cluster: &mut Connection, selection: &Selection) -> anyhow::Result<u64> {
+    let databases = 0..cluster.count_cluster_databases()?;
+    count_keys(cluster, databases.filter(|database| selection.destination(*database).is_some()))
 }
 
 /// The number of a server's keys in some databases.
@@ -129,6 +165,7 @@ pub(super) fn count_keys(server: &mut Connection, databases: impl Iterator<Item 
 fn describe_missing_features(
     cluster: &mut Connection,
     capabilities: &TargetCapabilities,
+    selection: &Selection,
 ) -> anyhow::Result<Vec<String>> {
     let (mut lines, mut missing) = (Vec::new(), capabilities.describe_missing_types());
     missing.extend((!capabilities.has_search).then_some("search indexes"));
@@ -139,6 +176,12 @@ fn describe_missing_features(
         lines.push(
             "streams lose what only Redis 8.8 has: the ids of idempotent XADDs, and the marks of XNACK".to_owned(),
         );
+    }
+    if selection.destination(0).is_some() && !selection.takes_search() {
+        lines.push(SEARCH_LEFT_OUT_MESSAGE.to_owned());
+    }
+    if selection.named_databases().next().is_some() {
+        return Ok(lines);
     }
     let cluster_databases = cluster.count_cluster_databases()?;
     // A cluster that has lost its settings can have keys in databases that SELECT refuses.

@@ -42,12 +42,14 @@ pub enum ExportPhase {
     },
     /// The switch is on hold for this reason, and goes on when that is resolved.
     Blocked(String),
-    /// The cluster's writes are paused, and the target has the same keys: applications can move.
+    /// The switch pauses nothing, and waits until the operator has stopped the writers of the selected keys.
+    StoppingWriters,
+    /// The selected keys are no longer written, and the target has the same keys: applications can move.
     Ready {
-        /// How long the writes have been paused so far.
-        held: Duration,
+        /// How long the writes have been paused so far, if they are.
+        held: Option<Duration>,
     },
-    /// The cluster's writes are paused, but the target does not have the same data.
+    /// The selected keys are no longer written, but the target does not have the same data.
     Incomplete {
         /// The number of keys, function libraries and search indexes that differ.
         different: u64,

@@ -14,7 +14,7 @@ use dstore_transfer::command::{Command, format_key_name};
 
 use super::copier::KeyCopier;
 use super::writes::{send_writes, try_write};
-use crate::definitions::is_no_op_error;
+use crate::definitions::{is_no_op_error, why_index_is_missed};
 use crate::indexes::describe_indexes;
 
 /// See the [module](self).
@@ -62,6 +62,9 @@ impl SearchCopier {
             Reply::Error(_) => Vec::new(),
             reply => parse_strings(&reply)?,
         };
+        if !sides.selection.takes_search() {
+            return if names.is_empty() { Ok(Vec::new()) } else { name_needed_indexes(sides) };
+        }
         let (others, mut losses) = (read_other_names(&mut sides.cluster)?, Losses::default());
         // Without an index there is no alias, and no command uses a dictionary.
         if others.is_none() && !names.is_empty() {
@@ -146,6 +149,17 @@ impl SearchCopier {
         }
         Ok(())
     }
+}
+
+/// For an export that copies no indexes: a line for each that may cover selected keys, unless the target has one of its name for them.
+fn name_needed_indexes(sides: &mut KeyCopier) -> anyhow::Result<Vec<String>> {
+    let (mut losses, theirs) = (Losses::default(), sides.target.fetch_search_index_names()?);
+    for (name, commands) in read_indexes(&mut sides.cluster, &mut Losses::default())? {
+        if let Some(why) = commands.iter().find_map(|create| why_index_is_missed(create, &sides.selection, &theirs)) {
+            losses.add("search index", &name, why);
+        }
+    }
+    Ok(losses.0)
 }
 
 /// Sends a read in database 0. The reply may be an error, but no transient one.

@@ -9,6 +9,7 @@ use dstore_resp_client::reply::parse_string;
 use dstore_transfer::command::{Command, Key};
 use dstore_transfer::pages::PageSource;
 use dstore_transfer::scan::KeyspaceScan;
+use dstore_transfer::selection::Selection;
 use dstore_transfer::types::time_series::SeriesReader;
 
 use super::capabilities::TIME_SERIES_TYPE;
@@ -41,8 +42,8 @@ pub(super) fn probe_nan_support(target: &mut Connection) -> anyhow::Result<bool>
 }
 
 /// Fails if the cluster has a time series that needs Redis 8.6.
-pub(super) fn check_no_newer_series(cluster: &mut Connection) -> anyhow::Result<()> {
-    let mut scan = KeyspaceScan::of_all_target_databases();
+pub(super) fn check_no_newer_series(cluster: &mut Connection, selection: &Selection) -> anyhow::Result<()> {
+    let mut scan = KeyspaceScan::of_cluster(selection);
     while let Some((database, names)) = scan.next_key_page(cluster)? {
         let types: Vec<_> = cluster.run_with_retries(database, |client| {
             names.iter().for_each(|name| client.queue_command(&[&b"TYPE"[..], name]));

@@ -11,6 +11,7 @@ use dstore_backup::{SourceCluster, StoreLocation, store_backup};
 use dstore_rdb::functions_in;
 use dstore_resp::Reply;
 use dstore_storage_rocksdb::{RocksEngine, RocksOptions};
+use dstore_transfer::selection::Selection;
 
 use super::write::{ExportSummary, RdbOptions, RdbSource, write_rdb_file};
 use crate::progress::ProgressLine;
@@ -45,7 +46,7 @@ impl NodeExport<'_> {
         let options = RocksOptions { memory_bytes, open_files_max: OPEN_FILES_MAX, ..RocksOptions::default() };
         let engine = RocksEngine::open(&self.scratch.join("data"), &options)?;
         let restored = plan.restore_as_single_range(&store, &engine, &mut self.progress())?;
-        self.write(RdbSource::Restored(&engine, restored.last))
+        self.write(RdbSource::Restored(&engine, restored.last, &Selection::default()))
     }
 
     /// Writes only the function libraries. That needs no backup.

@@ -4,6 +4,7 @@
 use bytes::Bytes;
 use dstore_search::{Dictionary, IndexDefinition, check_rdb_can_store_index, save_dictionaries};
 use dstore_storage::Reader;
+use dstore_transfer::selection::Selection;
 
 use crate::restore::SearchDefinitions;
 
@@ -18,11 +19,15 @@ pub(super) struct SearchCatalog {
 
 impl SearchCatalog {
     /// Reads the definitions of the search indexes and dictionaries from restored data. Those that the RDB file cannot hold are converted
-    /// to commands that recreate them. If `has_search` is false, all definitions are converted.
-    pub(super) fn read(data: &dyn Reader, has_search: bool) -> anyhow::Result<SearchCatalog> {
+    /// to commands that recreate them. If `has_search` is false, all definitions are converted. Indexes that cover no selected key are dropped.
+    pub(super) fn read(data: &dyn Reader, has_search: bool, selection: &Selection) -> anyhow::Result<SearchCatalog> {
+        if selection.destination(0).is_none() {
+            return Ok(SearchCatalog::default());
+        }
+        let has_search = has_search && selection.destination(0) == Some(0);
         let (mut catalog, SearchDefinitions { indexes, dictionaries }) =
             (SearchCatalog::default(), SearchDefinitions::read(data)?);
-        for (index, aliases) in indexes {
+        for (index, aliases) in indexes.into_iter().filter(|(index, _)| selection.meets_index(index.prefixes())) {
             if has_search && check_rdb_can_store_index(&index, &aliases).is_ok() {
                 catalog.indexes.push((index, aliases));
             } else {

@@ -17,6 +17,7 @@ use dstore_client::info::NodeInfo;
 use dstore_client::link::ClusterConnection;
 use dstore_client::outcome::Outcome;
 use dstore_client::password_file::PasswordFile;
+use dstore_client::selection::PausedWrites;
 use dstore_client::tls::TlsArgs;
 use dstore_config::ByteSize;
 use dstore_config::private::read_secret;
@@ -26,6 +27,7 @@ use dstore_import::export::{ExportLag, ExportOperator, ExportOptions, ExportPhas
 use dstore_kv::{LuaDialect, load_elsewhere};
 use dstore_resp_client::{Endpoint, Login, Messenger, Target};
 use dstore_storage::date::time;
+use dstore_transfer::selection::Selection;
 use indicatif::HumanCount;
 use signal_hook::consts::SIGUSR1;
 
@@ -49,7 +51,7 @@ impl FromStr for ServerUrl {
             password.is_none(),
             "other users of this machine can read a password on the command line: use --target-password-file"
         );
-        ensure!(database.is_none(), "all databases are copied: remove the number of the database from the URL");
+        ensure!(database.is_none(), "remove the number of the database from the URL, and select it with --db");
         Ok(ServerUrl { address, user, has_tls: has_tls == Some(true) })
     }
 }
@@ -62,7 +64,11 @@ pub(super) struct LiveExportArgs {
     #[arg(long)]
     follow: bool,
 
-    /// What happens if the target has keys, functions or search indexes [default: refuse]
+    /// The writes that the switch pauses in the cluster [default: all; with --db or --match, none]
+    #[arg(long, value_enum, requires = "follow")]
+    pause: Option<PausedWrites>,
+
+    /// What happens if the target has keys, functions or search indexes, as far as they are selected [default: refuse]
     #[arg(long, value_enum)]
     existing: Option<ExistingData>,
 
@@ -105,6 +111,7 @@ impl LiveExportArgs {
         &self,
         mut cluster: Target,
         url: &ServerUrl,
+        selection: Selection,
         rate: ByteSize,
         streams: StreamExtrasArg,
     ) -> anyhow::Result<Outcome> {
@@ -120,6 +127,8 @@ impl LiveExportArgs {
         let options = ExportOptions {
             cluster,
             target,
+            pauses: self.pause.map_or(selection.is_everything(), |pause| pause == PausedWrites::All),
+            selection,
             deletes_existing: self.existing == Some(ExistingData::Delete),
             follows: self.follow,
             bytes_per_second: rate.0,
@@ -127,7 +136,7 @@ impl LiveExportArgs {
             has_other_strings_in_redis,
         };
         let summary = export(&options, log, &mut Terminal::new(self.follow)?)?;
-        let mut outcome = print_summary(&summary, self.follow);
+        let mut outcome = print_summary(&summary, &options);
         outcome.include(streams.judge(summary.has_downgraded_streams));
         if summary.missing_users.is_some() {
             outcome.lacks_unless_accepted(
@@ -264,30 +273,38 @@ fn describe_phase(phase: &ExportPhase, go_on: &str) -> String {
         ExportPhase::Blocked(why) => {
             format!("not ready: {why}. Do not move your applications yet. To end the export, {go_on}")
         }
+        ExportPhase::StoppingWriters => format!("stop the writers of the keys that are copied, then {go_on}"),
         ExportPhase::Ready { held } => format!(
-            "ready: the cluster has held back writes for {:.1} s, and the target has all keys. Point your applications to the \
+            "ready: {}, and the target has all keys. Point your applications to the \
              target, then {go_on}",
-            held.as_secs_f64()
+            held.map_or("the writers have stopped".to_owned(), |held| format!(
+                "the cluster has held back writes for {:.1} s",
+                held.as_secs_f64()
+            ))
         ),
         ExportPhase::Incomplete { different } => format!(
-            "not ready: {different} keys, libraries or indexes differ, and the cluster holds back writes. Do not move your \
+            "not ready: {different} keys, libraries or indexes differ, and writes have stopped. Do not move your \
              applications, unless they can do without these. To end the export and see the list, {go_on}"
         ),
     }
 }
 
 /// Prints the summary, and returns what is missing.
-fn print_summary(summary: &LiveExportSummary, has_switched: bool) -> Outcome {
+fn print_summary(summary: &LiveExportSummary, options: &ExportOptions) -> Outcome {
     let LiveExportSummary { keys, changes, different, exact_at_ms, written_meanwhile, missing_users, .. } = summary;
     say(&format!("{} keys copied, and {} after they changed\n", HumanCount(*keys), HumanCount(*changes)));
     print_listing(different, "keys, libraries or indexes differ");
     print_listing(written_meanwhile, "changed in the cluster during the last comparison");
     let equal_at_ms = exact_at_ms.filter(|_| different.count == 0);
     if let Some(time_ms) = equal_at_ms {
-        say(&format!("every key was compared: both sides were equal at {} UTC\n", time(time_ms)));
+        let key = if options.selection.is_everything() { "key" } else { "selected key" };
+        say(&format!("every {key} was compared: both sides were equal at {} UTC\n", time(time_ms)));
     }
     missing_users.iter().for_each(|message| say(&format!("{message}\n")));
-    say(match (has_switched, equal_at_ms) {
+    say(match (options.follows && options.pauses, equal_at_ms) {
+        (true, Some(_)) if !options.selection.is_everything() => {
+            "the cluster accepts writes again in 20 seconds, and they would not reach the target\n"
+        }
         (true, Some(_)) => {
             "stop the cluster now: it accepts writes again in 20 seconds, and they would not reach the target\n"
         }

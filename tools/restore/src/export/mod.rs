@@ -20,6 +20,7 @@ use dstore_backup::StoreLocation;
 use dstore_client::access::ConnectArgs;
 use dstore_client::link::ClusterConnection;
 use dstore_client::outcome::Outcome;
+use dstore_client::selection::SelectionArgs;
 use dstore_config::ByteSize;
 use dstore_config::data_dir::sync_parent;
 use dstore_config::terminal::say;
@@ -52,6 +53,9 @@ pub struct Export {
     /// The file to write from these backups
     #[arg(value_name = "FILE.rdb", conflicts_with = "connect")]
     file: Option<PathBuf>,
+
+    #[command(flatten)]
+    selection: SelectionArgs,
 
     /// Who will load it
     #[arg(long = "for", value_enum, ignore_case = true, default_value_t = TargetServer::Redis)]
@@ -157,7 +161,7 @@ impl Export {
                 );
                 let is_for_server = matches!(self.loader, TargetServer::Redis) && !self.no_search;
                 ensure!(is_for_server, "--for and --no-search are for a file: a server is asked what it can hold");
-                self.live.run(self.connect.target()?, url, self.rate, self.streams)
+                self.live.run(self.connect.target()?, url, self.selection.selection()?, self.rate, self.streams)
             }
         }
     }
@@ -184,7 +188,7 @@ impl Export {
     }
 
     fn export(&self, backups: Option<&StoreLocation>, scratch: &Path, file: &Path) -> anyhow::Result<Outcome> {
-        let own = StoreLocation::directory(scratch.join("backup"));
+        let (own, selection) = (StoreLocation::directory(scratch.join("backup")), self.selection.selection()?);
         if backups.is_none() {
             let target = self.connect.target()?;
             // Fail fast on a wrong address; `back_up` would keep retrying for a minute.
@@ -204,8 +208,8 @@ impl Export {
         let has_search = !self.no_search && matches!(self.loader, TargetServer::Redis | TargetServer::Redis74);
         let (partial, shown) = (scratch.join("partial"), || format!("cannot write {}", file.display()));
         let options = RdbOptions { format, has_search, key_bytes_max: usize::MAX };
-        let written =
-            write_rdb_file(RdbSource::Restored(&engine, last), options, &partial, &mut line).with_context(shown)?;
+        let written = write_rdb_file(RdbSource::Restored(&engine, last, &selection), options, &partial, &mut line)
+            .with_context(shown)?;
         drop(line);
         fs::rename(&partial, file).with_context(shown)?;
         sync_parent(file).with_context(shown)?;

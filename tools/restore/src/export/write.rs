@@ -22,6 +22,7 @@ use dstore_storage::layout::head::{Head, Kind};
 use dstore_storage::layout::library::{self, Table};
 use dstore_storage::layout::{Stamp, key};
 use dstore_storage_rocksdb::RocksEngine;
+use dstore_transfer::selection::Selection;
 use indicatif::{HumanBytes, HumanCount};
 
 use super::indexes::SearchCatalog;
@@ -148,8 +149,8 @@ impl ExportSummary {
 /// What to write into an RDB file.
 #[derive(Clone, Copy)]
 pub(super) enum RdbSource<'a> {
-    /// All restored data, as of its newest timestamp.
-    Restored(&'a RocksEngine, Stamp),
+    /// The selected part of the restored data, as of its newest timestamp.
+    Restored(&'a RocksEngine, Stamp, &'a Selection),
     /// Only the function libraries with these texts.
     Libraries(&'a [Vec<u8>]),
 }
@@ -223,7 +224,7 @@ struct RdbExporter {
 impl RdbExporter {
     fn write_whole_rdb_file(mut self, source: RdbSource<'_>, line: &mut ProgressLine) -> anyhow::Result<ExportSummary> {
         match source {
-            RdbSource::Restored(engine, last) => self.write_restored(engine, last, line)?,
+            RdbSource::Restored(engine, last, selection) => self.write_restored(engine, last, selection, line)?,
             RdbSource::Libraries(texts) => {
                 let mut functions = BTreeSet::new();
                 for text in texts {
@@ -239,8 +240,15 @@ impl RdbExporter {
         Ok(self.written)
     }
 
-    fn write_restored(&mut self, engine: &RocksEngine, last: Stamp, line: &mut ProgressLine) -> anyhow::Result<()> {
-        let SearchCatalog { indexes, dictionaries, left_out } = SearchCatalog::read(engine, self.has_search)?;
+    fn write_restored(
+        &mut self,
+        engine: &RocksEngine,
+        last: Stamp,
+        selection: &Selection,
+        line: &mut ProgressLine,
+    ) -> anyhow::Result<()> {
+        let SearchCatalog { indexes, dictionaries, left_out } =
+            SearchCatalog::read(engine, self.has_search, selection)?;
         self.written.search_commands = left_out;
         if !indexes.is_empty() || !dictionaries.is_empty() {
             self.require_search_module()?;
@@ -248,7 +256,7 @@ impl RdbExporter {
         }
         self.write_functions(engine)?;
         for db in 0..=u8::MAX {
-            self.write_database(engine, db, last, line)?;
+            self.write_database(engine, db, last, selection, line)?;
         }
         if !dictionaries.is_empty() {
             self.rdb.module_data(save_dictionaries(&dictionaries)?);
@@ -326,19 +334,23 @@ impl RdbExporter {
         engine: &RocksEngine,
         db: u8,
         last: Stamp,
+        selection: &Selection,
         line: &mut ProgressLine,
     ) -> anyhow::Result<()> {
+        let Some(destination) = selection.destination(db.into()) else { return Ok(()) };
         let span = key::db_span(db);
         let mut cursor = engine.scan(&span.start..&span.end, Direction::Forward)?;
         let mut is_first = true;
         while let Some((data_key, record)) = cursor.entry() {
             ensure!(!line.is_cancelled(), "the export was cancelled");
-            if key::is_head(data_key)? {
+            if key::is_head(data_key)?
+                && let name = Bytes::from(key::decode(data_key)?.key)
+                && selection.selects(db.into(), &name)
+            {
                 if std::mem::take(&mut is_first) {
-                    self.rdb.database(db.into());
-                    self.written.last_database = db;
+                    self.rdb.database(destination);
+                    self.written.last_database = self.written.last_database.max(destination.try_into()?);
                 }
-                let name = Bytes::from(key::decode(data_key)?.key);
                 let head = Head::decode(record)?;
                 // Check that the format supports the type before running DUMP, which is slow for vector sets and large filters.
                 match self.written.format.needed_for(head.kind) {

@@ -1,6 +1,6 @@
-//! [`ChangeCollector`]: collects the changes that the cluster's logs name.
+//! [`ChangeCollector`]: collects the changes that a source's log names, as far as they concern selected keys.
 //!
-//! Nodes cut their logs without regard to an export. So a thread keeps reading them, also while the export copies keys for hours.
+//! A source does not keep its log for a slow reader. So a thread keeps reading it, also while all keys are copied for hours.
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
@@ -9,11 +9,13 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, bail};
+use bytes::Bytes;
 use dstore_resp::DATABASES;
 use dstore_resp_client::{FIRST_CONNECT_TIMEOUT, RETRY_INTERVAL, RETRY_TIMEOUT, has_error_code};
-use dstore_transfer::changes::{ChangeLog, ClusterChange};
+use dstore_transfer::changes::{ChangeLog, LoggedChange};
 use dstore_transfer::command::Key;
 use dstore_transfer::key_set::SpillingKeySet;
+use dstore_transfer::selection::Selection;
 
 use crate::progress::CappedListing;
 
@@ -21,28 +23,37 @@ use crate::progress::CappedListing;
 const READ_INTERVAL: Duration = Duration::from_millis(250);
 
 /// Changes that are not copied yet.
-pub(super) struct Changes {
-    pub(super) keys: SpillingKeySet,
-    pub(super) flushed_databases: BTreeSet<u64>,
-    pub(super) has_definitions: bool,
+pub(crate) struct Changes {
+    pub(crate) keys: SpillingKeySet,
+    /// The keys whose change may be only an expiry. [`ChangeCollector::take`] moves them to `keys`.
+    expired: SpillingKeySet,
+    pub(crate) flushed_databases: BTreeSet<u64>,
+    pub(crate) has_definitions: bool,
     /// Why all keys must be copied again, if they must.
-    pub(super) loss: Option<&'static str>,
+    pub(crate) loss: Option<&'static str>,
     /// These and the earlier changes include all writes that were acknowledged before this time.
-    pub(super) complete_until: Instant,
+    pub(crate) complete_until: Instant,
 }
 
 impl Changes {
     fn new(directory: &Path, complete_until: Instant) -> anyhow::Result<Changes> {
         let (keys, flushed_databases) = (SpillingKeySet::new(directory)?, BTreeSet::new());
-        Ok(Changes { keys, flushed_databases, has_definitions: false, loss: None, complete_until })
+        Ok(Changes {
+            keys,
+            expired: SpillingKeySet::new(directory)?,
+            flushed_databases,
+            has_definitions: false,
+            loss: None,
+            complete_until,
+        })
     }
 
-    pub(super) fn is_empty(&self) -> bool {
+    fn is_empty(&self) -> bool {
         self.keys.count() == 0 && self.flushed_databases.is_empty() && !self.has_definitions && self.loss.is_none()
     }
 
     /// Names each thing that has changed.
-    pub(super) fn into_listing(mut self) -> anyhow::Result<CappedListing> {
+    fn into_listing(mut self) -> anyhow::Result<CappedListing> {
         let mut listing = CappedListing::default();
         for batch in self.keys.drain_batches()? {
             let (database, names) = batch?;
@@ -63,6 +74,7 @@ impl Changes {
 
 /// What the reading thread and the export share.
 struct Collected {
+    selection: Selection,
     changes: Changes,
     /// Those of the keys from [`ChangeCollector::watch`] that have not changed since.
     unchanged: BTreeSet<Key>,
@@ -73,21 +85,24 @@ struct Collected {
 }
 
 impl Collected {
-    fn add(&mut self, change: ClusterChange) {
+    fn add(&mut self, change: LoggedChange) {
         match change {
-            ClusterChange::Key { database, name } => {
+            LoggedChange::Key { database, ref name, .. } if !self.selection.selects(database, name) => {}
+            LoggedChange::Flush { database } if self.selection.destination(database).is_none() => {}
+            LoggedChange::Key { database, name, may_be_expiry } => {
                 let key = Key { database, name };
                 self.unchanged.remove(&key);
-                if let Err(error) = self.changes.keys.insert(key) {
+                let keys = if may_be_expiry { &mut self.changes.expired } else { &mut self.changes.keys };
+                if let Err(error) = keys.insert(key) {
                     self.spill_failure = Some(error.to_string());
                 }
             }
-            ClusterChange::Flush { database } => {
+            LoggedChange::Flush { database } => {
                 self.unchanged.retain(|key| key.database != database);
                 self.changes.flushed_databases.insert(database);
             }
-            ClusterChange::Definitions => self.changes.has_definitions = true,
-            ClusterChange::Unknown { why } => {
+            LoggedChange::Definitions => self.changes.has_definitions = true,
+            LoggedChange::Unknown { why } => {
                 self.unchanged.clear();
                 self.changes.loss = Some(why);
             }
@@ -131,21 +146,34 @@ impl Shared {
     }
 }
 
+/// Compares some keys of a database, and returns those that differ.
+pub(crate) type FindDifferent<'a> = dyn FnMut(u64, &[Bytes]) -> anyhow::Result<Vec<Bytes>> + 'a;
+
 /// Collects changes until it is dropped.
-pub(super) struct ChangeCollector {
+pub(crate) struct ChangeCollector {
     shared: Arc<Shared>,
     directory: PathBuf,
     /// For how long `catch_up` retries.
-    pub(super) patience: Duration,
+    pub(crate) patience: Duration,
     /// Dropping this ends the thread.
     _stop: Sender<()>,
 }
 
 impl ChangeCollector {
     /// Begins to collect the changes that are made from now on.
-    pub(super) fn start(log: Box<dyn ChangeLog>, directory: &Path) -> anyhow::Result<ChangeCollector> {
+    pub(crate) fn start(
+        log: Box<dyn ChangeLog>,
+        selection: &Selection,
+        directory: &Path,
+    ) -> anyhow::Result<ChangeCollector> {
         let changes = Changes::new(directory, Instant::now())?;
-        let collected = Collected { changes, unchanged: BTreeSet::new(), read_failure: None, spill_failure: None };
+        let collected = Collected {
+            selection: selection.clone(),
+            changes,
+            unchanged: BTreeSet::new(),
+            read_failure: None,
+            spill_failure: None,
+        };
         let shared = Arc::new(Shared { log: Mutex::new(log), collected: Mutex::new(collected) });
         shared.read_log_within(FIRST_CONNECT_TIMEOUT)?;
         let ((stop, stopped), reader) = (channel(), shared.clone());
@@ -159,17 +187,52 @@ impl ChangeCollector {
     }
 
     /// Collects all changes that were acknowledged so far.
-    pub(super) fn catch_up(&self) -> anyhow::Result<()> {
+    pub(crate) fn catch_up(&self) -> anyhow::Result<()> {
         self.shared.read_log_within(self.patience)
     }
 
     /// The same, but it begins no further attempt after the time `patience`.
-    pub(super) fn catch_up_within(&self, patience: Duration) -> anyhow::Result<()> {
+    pub(crate) fn catch_up_within(&self, patience: Duration) -> anyhow::Result<()> {
         self.shared.read_log_within(patience)
     }
 
     /// Removes and returns the changes that are collected.
-    pub(super) fn take(&self) -> anyhow::Result<Changes> {
+    pub(crate) fn take(&self) -> anyhow::Result<Changes> {
+        let mut changes = self.take_apart()?;
+        for batch in changes.expired.drain_batches()? {
+            let (database, names) = batch?;
+            names.into_iter().try_for_each(|name| changes.keys.insert(Key { database, name }))?;
+        }
+        Ok(changes)
+    }
+
+    /// Whether the copy lacks a change that was collected before this call. An expiry is no such change if the copy has repeated it, which
+    /// `find_different` tells by comparing keys of the source. Only those expiries are forgotten.
+    pub(crate) fn has_writes(&self, find_different: &mut FindDifferent<'_>) -> anyhow::Result<bool> {
+        let batches = {
+            let mut collected = self.shared.collected();
+            if !collected.changes.is_empty() || collected.spill_failure.is_some() {
+                return Ok(true);
+            }
+            collected.changes.expired.drain_batches()?
+        };
+        let mut has_writes = false;
+        for batch in batches {
+            let (database, names) = batch?;
+            for name in find_different(database, &names)? {
+                self.shared.collected().add(LoggedChange::Key { database, name, may_be_expiry: false });
+                has_writes = true;
+            }
+        }
+        Ok(has_writes)
+    }
+
+    /// Removes the collected changes, and names those that cannot be an expiry.
+    pub(crate) fn take_listing(&self) -> anyhow::Result<CappedListing> {
+        self.take_apart()?.into_listing()
+    }
+
+    fn take_apart(&self) -> anyhow::Result<Changes> {
         let mut collected = self.shared.collected();
         let complete_until = collected.changes.complete_until;
         if let Some(error) = &collected.spill_failure {
@@ -182,28 +245,24 @@ impl ChangeCollector {
         Ok(std::mem::replace(&mut collected.changes, Changes::new(&self.directory, complete_until)?))
     }
 
-    /// Whether no change is collected.
-    pub(super) fn is_empty(&self) -> bool {
-        self.shared.collected().changes.is_empty()
-    }
-
     /// The number of keys that are collected.
-    pub(super) fn key_count(&self) -> u64 {
-        self.shared.collected().changes.keys.count()
+    pub(crate) fn key_count(&self) -> u64 {
+        let changes = &self.shared.collected().changes;
+        changes.keys.count() + changes.expired.count()
     }
 
     /// Why the log cannot be read at the moment.
-    pub(super) fn read_failure(&self) -> Option<String> {
+    pub(crate) fn read_failure(&self) -> Option<String> {
         self.shared.collected().read_failure.clone()
     }
 
     /// Begins to watch these keys for changes, in place of the earlier ones.
-    pub(super) fn watch(&self, keys: BTreeSet<Key>) {
+    pub(crate) fn watch(&self, keys: BTreeSet<Key>) {
         self.shared.collected().unchanged = keys;
     }
 
     /// Whether a key is watched, and no change of it was collected since.
-    pub(super) fn is_unchanged(&self, key: &Key) -> bool {
+    pub(crate) fn is_unchanged(&self, key: &Key) -> bool {
         self.shared.collected().unchanged.contains(key)
     }
 }
