@@ -31,9 +31,6 @@ pub(crate) type Bounds<'a> = (Bound<&'a [u8]>, Bound<&'a [u8]>);
 pub trait Keyed {
     /// Its encoded key.
     fn key(&self) -> &[u8];
-
-    /// The same, without a copy of its bytes.
-    fn shared_key(&self) -> Bytes;
 }
 
 /// Entries by encoded key, with the point lookups of a hash table, and ordered scans.
@@ -260,10 +257,6 @@ mod tests {
     impl Keyed for (Bytes, u64) {
         fn key(&self) -> &[u8] {
             &self.0
-        }
-
-        fn shared_key(&self) -> Bytes {
-            self.0.clone()
         }
     }
 

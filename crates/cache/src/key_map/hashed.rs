@@ -4,9 +4,8 @@
 //! sorted only up to the deadlines that scans have reached. The sweep scans only what is due, so a distant deadline is never sorted.
 
 use std::collections::BTreeSet;
-use std::sync::{PoisonError, RwLock, RwLockReadGuard};
+use std::sync::{Arc, PoisonError, RwLock, RwLockReadGuard};
 
-use bytes::Bytes;
 use dstore_storage::Direction;
 use dstore_storage::layout::local;
 use hashbrown::HashTable;
@@ -32,7 +31,8 @@ pub(super) struct Hashed<E> {
 /// Holds exactly those keys of the table whose [`deadline_ms`] is at most `through_ms`; none before the first scan.
 #[derive(Clone, Debug, Default)]
 struct Order {
-    keys: BTreeSet<Bytes>,
+    /// They are copies, so they keep no replaced value alive, and overwriting a key does not touch the order.
+    keys: BTreeSet<Arc<[u8]>>,
     through_ms: Option<u64>,
 }
 
@@ -98,18 +98,19 @@ impl<E: Keyed> Hashed<E> {
     /// See [`KeyMap::replace`](super::KeyMap::replace).
     #[inline]
     pub(super) fn replace(&mut self, hash: u64, new: E) -> (&mut E, Option<E>) {
-        let order = self.order_mut();
-        if order.covers(new.key()) {
-            // Replaces the key too, which would otherwise keep the memory of the old entry.
-            order.keys.replace(new.shared_key());
-        }
         match self.table.entry(hash, |old| old.key() == new.key(), |entry| self.hasher.hash(entry.key())) {
             Entry::Occupied(occupied) => {
                 let entry = occupied.into_mut();
                 let old = std::mem::replace(entry, new);
                 (entry, Some(old))
             }
-            Entry::Vacant(vacant) => (vacant.insert(new).into_mut(), None),
+            Entry::Vacant(vacant) => {
+                let order = self.order.get_mut().unwrap_or_else(PoisonError::into_inner);
+                if order.covers(new.key()) {
+                    order.keys.insert(new.key().into());
+                }
+                (vacant.insert(new).into_mut(), None)
+            }
         }
     }
 
@@ -168,7 +169,7 @@ impl<E: Keyed> Hashed<E> {
         // Another thread may have extended it meanwhile.
         if order.through_ms < Some(through_ms) {
             let new = self.table.iter().filter(|it| !order.covers(it.key()) && deadline_ms(it.key()) <= through_ms);
-            let mut new = BTreeSet::from_iter(in_order(new).map(Keyed::shared_key));
+            let mut new = BTreeSet::from_iter(in_order(new).map(|entry| entry.key().into()));
             order.keys.append(&mut new);
             order.through_ms = Some(through_ms);
         }

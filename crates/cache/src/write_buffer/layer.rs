@@ -49,6 +49,11 @@ impl Buffered {
         }
     }
 
+    /// The key, without a copy of its bytes.
+    pub(super) fn shared_key(&self) -> Bytes {
+        self.block.slice(..self.key_len)
+    }
+
     /// Bytes of key and value.
     #[inline]
     fn bytes(&self) -> usize {
@@ -60,10 +65,6 @@ impl Keyed for Buffered {
     #[inline]
     fn key(&self) -> &[u8] {
         &self.block[..self.key_len]
-    }
-
-    fn shared_key(&self) -> Bytes {
-        self.block.slice(..self.key_len)
     }
 }
 

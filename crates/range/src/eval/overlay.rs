@@ -42,10 +42,6 @@ impl Keyed for UnappliedWrite {
     fn key(&self) -> &[u8] {
         &self.key
     }
-
-    fn shared_key(&self) -> Bytes {
-        self.key.clone()
-    }
 }
 
 impl UnappliedWrite {
