@@ -23,7 +23,7 @@ pub use self::frozen::Misses;
 use self::state_lock::{ReadGuard, StateLock, WriteGuard};
 pub use self::write_back::WriteBack;
 use self::written_keys::WrittenKeys;
-use crate::record_cache::{CacheStatus, DataInCache, Record, RecordCache, VALUE_BYTES_MAX};
+use crate::record_cache::{CacheStatus, DataInCache, Record, RecordCache, takes_value};
 use crate::write_buffer::{WriteBuffer, WriteBufferLimits};
 
 /// Larger records of indexes are pages of segments, which have a cache of their own.
@@ -31,8 +31,12 @@ const INDEX_VALUE_BYTES_MAX: usize = 4 << 10;
 
 /// Whether a record that was read may enter the record cache.
 fn is_cacheable(key: &[u8], value: Option<&Bytes>) -> bool {
-    let bytes_max = if key.first() == Some(&tag::INDEX) { INDEX_VALUE_BYTES_MAX } else { VALUE_BYTES_MAX };
-    key.first() != Some(&tag::RECEIPT) && value.is_none_or(|value| value.len() <= bytes_max)
+    let value_bytes = value.map_or(0, Bytes::len);
+    match key.first() {
+        Some(&tag::RECEIPT) => false,
+        Some(&tag::INDEX) => value_bytes <= INDEX_VALUE_BYTES_MAX,
+        _ => takes_value(key, value_bytes),
+    }
 }
 
 /// An engine with a record cache and a write buffer. Clones share all three.
@@ -385,6 +389,10 @@ impl<E: Engine> Reader for Cached<E> {
 
     fn try_get(&self, key: &[u8]) -> Found {
         self.get_with(key, |engine| engine.try_get(key))
+    }
+
+    fn try_get_if_likely(&self, key: &[u8]) -> Found {
+        self.get_with(key, |engine| engine.try_get_if_likely(key))
     }
 
     fn try_scan<'a>(&'a self, range: Range<&[u8]>, direction: Direction) -> Begun<'a> {

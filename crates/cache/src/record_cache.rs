@@ -24,7 +24,9 @@ use smallvec::SmallVec;
 use self::coverage::Coverage;
 pub use self::coverage::DataInCache;
 use self::invalidations::Invalidations;
-pub(crate) use self::record::{Record, VALUE_BYTES_MAX, load_lines};
+#[cfg(test)]
+pub(crate) use self::record::VALUE_BYTES_MAX;
+pub(crate) use self::record::{Record, load_lines, takes_value};
 use self::table::{Evicted, Table};
 use crate::key_hasher::KeyHasher;
 
@@ -215,7 +217,8 @@ impl RecordCache {
 
     #[inline]
     fn put(&mut self, hash: u64, record: Record, adds: bool) {
-        let record = if record.value_bytes() > VALUE_BYTES_MAX { Record::elsewhere(record.key()) } else { record };
+        let record =
+            if takes_value(record.key(), record.value_bytes()) { record } else { Record::elsewhere(record.key()) };
         let (table, hash) = self.locate(hash);
         if self.tables[table].put(hash, record, adds, &self.invalidations) == Evicted::Some {
             // Eviction picks records by hash, so every span would soon lose one.
@@ -310,6 +313,16 @@ mod tests {
         assert_eq!(records.get(b"unknown"), None);
         records.insert(Record::new(b"empty", Some(b"")));
         assert_eq!(records.get(b"empty"), Some(Some(Bytes::new())));
+    }
+
+    #[test]
+    fn of_long_values_it_takes_only_the_definitions_of_indexes() {
+        let (mut records, long) = (RecordCache::new(1 << 20, 1), Bytes::from(vec![7; 256 << 10]));
+        let definition = dstore_storage::layout::library::catalog::key(b"index");
+        for (key, expected) in [(&definition[..], Some(Some(long.clone()))), (b"\x03key", None)] {
+            records.insert(Record::new(key, Some(&long)));
+            assert_eq!(records.get(key), expected);
+        }
     }
 
     #[test]

@@ -1,7 +1,7 @@
 //! Defines [`Job`], a task for a background thread that may block on the disk, and the results that a range's jobs return.
 
 use bytes::Bytes;
-use dstore_cache::EngineWrites;
+use dstore_cache::Misses;
 use dstore_kv::{Cursors, Message, Outcome, ScriptCalls};
 use dstore_storage::layout::Stamp;
 use dstore_storage::{Entry, LogError, LogIndex, RangeId};
@@ -25,6 +25,8 @@ pub enum JobPurpose {
     Consensus,
     /// Work that clients may be waiting for. The default.
     Clients,
+    /// Like `Clients`, but it only loads the records of a short command.
+    Prefetch,
     /// The first attempt of a search, which is mostly CPU-bound. Indexing and write jobs run first, because if they fall behind, later
     /// searches have more to read.
     Search,
@@ -94,7 +96,7 @@ pub(crate) enum JobOutput {
     /// The reply to a single read command, computed by the job that loaded the command's records from disk.
     Prefetched(Box<PrefetchedReply>),
     /// The records that a prefetch has read from the engine.
-    Records(dstore_cache::Misses),
+    Records(Misses),
     /// A portion of a part's deferred changes.
     Deferred(Vec<dstore_transaction::messages::WireChange>),
     /// The result of a background write.
@@ -130,7 +132,7 @@ pub(crate) struct PrefetchedReply {
     pub(crate) done: Done,
     pub(crate) events: Vec<Message>,
     pub(crate) read: ReadSet,
-    pub(crate) frozen_at: EngineWrites,
+    pub(crate) misses: Misses,
 }
 
 /// The result of a background read.

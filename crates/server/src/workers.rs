@@ -106,7 +106,7 @@ impl Workers {
         match &job {
             Job::Read(reading) => match reading.purpose() {
                 JobPurpose::Consensus => self.readers.start(job, true, mailbox),
-                JobPurpose::Clients => self.readers.start(job, false, mailbox),
+                JobPurpose::Clients | JobPurpose::Prefetch => self.readers.start(job, false, mailbox),
                 JobPurpose::Search => self.searchers.start(job, false, mailbox),
                 JobPurpose::Scan => self.scanners.start(job, false, mailbox),
                 JobPurpose::Indexing => self.indexers.start(job, false, mailbox),
@@ -201,12 +201,15 @@ impl Shared {
 
     /// Runs a job to its end, unless the node stops first.
     fn finish(&self, mut job: Work) -> Option<Mail> {
-        let purges_at = processor_time() + PURGE_AFTER;
-        let is_indexing = matches!(&job, Job::Read(reading) if matches!(reading.purpose(), JobPurpose::Indexing));
+        let purpose = if let Job::Read(reading) = &job { Some(reading.purpose()) } else { None };
+        // Asking for the processor time is a system call, which a short prefetch would notice.
+        let purges_at = (purpose != Some(JobPurpose::Prefetch)).then(|| processor_time() + PURGE_AFTER);
+        let is_indexing = purpose == Some(JobPurpose::Indexing);
         loop {
             match job.step(STEP_BYTES) {
                 Step::Done(Mail::Read(done))
-                    if (is_indexing || done.is_of_long_command()) && processor_time() >= purges_at =>
+                    if (is_indexing || done.is_of_long_command())
+                        && purges_at.is_some_and(|at| processor_time() >= at) =>
                 {
                     self.purge_above.into_iter().for_each(allocator::purge_above);
                     return Some(Mail::Read(done));

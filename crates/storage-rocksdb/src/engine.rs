@@ -76,7 +76,11 @@ impl Reader for RocksEngine {
         let Database { db, pace, nonblocking_reads, cached_reads, .. } = &*self.database;
         let get =
             |options| db.get_pinned_cf_opt(data(db), key, options).map(found).map_err(|error| classify_read(&error));
-        pace.read(|| get(nonblocking_reads)).unwrap_or_else(|| get(cached_reads))
+        pace.read(|| get(nonblocking_reads)).unwrap_or_else(|| pace.read_resting(|| get(cached_reads)))
+    }
+
+    fn try_get_if_likely(&self, key: &[u8]) -> Result<Option<Bytes>, EngineError> {
+        if self.database.pace.are_lookups_futile() { Err(EngineError::WouldBlock) } else { self.try_get(key) }
     }
 
     fn try_scan<'a>(&'a self, range: Range<&[u8]>, direction: Direction) -> Result<Box<dyn Cursor + 'a>, EngineError> {

@@ -5,6 +5,9 @@
 //! it reads only RocksDB's own memory, and other reads are refused ([`WouldBlock`](dstore_storage::EngineError::WouldBlock)). Other threads
 //! then read in parallel.
 //!
+//! A lookup that fails costs nearly as much as the one that another thread then does. So its time counts twice. And if most lookups
+//! fail during a rest, the first attempt of a read makes none for the remainder of that rest.
+//!
 //! A lone client would only pay for the handovers, so such a rest ends early unless two requests are handed over at the same time.
 //!
 //! The loop also rests after a lookup that has waited although it should not, as for a file that was being opened on a slow disk.
@@ -26,6 +29,9 @@ const BUSY_REST_MS: u64 = 200;
 /// Such a rest ends after this time, unless handovers have overlapped. The next one still begins `BUSY_REST_MS` after it.
 const TRIAL_MS: u64 = 3;
 
+/// Lookups are futile once so many more have failed than succeeded.
+const EXCESS_FAILURES_MAX: u64 = 32;
+
 /// See the [module](self). Used by one thread, except for [`Pace::end_handover`].
 pub(crate) struct Pace {
     origin: Instant,
@@ -39,6 +45,8 @@ pub(crate) struct Pace {
     busy_until_ms: AtomicU64,
     /// Whether a handover has begun since the last one ended.
     is_handed_over: AtomicBool,
+    /// During the current rest: the failed lookups, minus those that have succeeded since.
+    excess_failures: AtomicU64,
 }
 
 impl Pace {
@@ -51,6 +59,7 @@ impl Pace {
             busy_us: AtomicU64::new(0),
             busy_until_ms: AtomicU64::new(0),
             is_handed_over: AtomicBool::new(false),
+            excess_failures: AtomicU64::new(0),
         }
     }
 
@@ -60,6 +69,7 @@ impl Pace {
         if self.is_resting_at(begun) {
             return None;
         }
+        self.excess_failures.store(0, Ordering::Relaxed);
         let result = read();
         let took = begun.elapsed();
         if took > SLOW {
@@ -67,9 +77,22 @@ impl Pace {
         }
         // Filters in memory answer for absent keys, so a rest would not save that time.
         if self.has_several_cores && !matches!(result, Ok(None)) {
-            self.note_work(self.ms(begun), took);
+            self.note_work(self.ms(begun), if result.is_ok() { took } else { 2 * took });
         }
         Some(result)
+    }
+
+    /// Does a lookup in RocksDB's own memory during a rest, and notes whether it has failed.
+    pub(crate) fn read_resting<T, E>(&self, read: impl FnOnce() -> Result<T, E>) -> Result<T, E> {
+        let (result, before) = (read(), self.excess_failures.load(Ordering::Relaxed));
+        let after = if result.is_ok() { before.saturating_sub(1) } else { (before + 1).min(EXCESS_FAILURES_MAX) };
+        self.excess_failures.store(after, Ordering::Relaxed);
+        result
+    }
+
+    /// Whether the loop rests, and most of its lookups have failed meanwhile.
+    pub(crate) fn are_lookups_futile(&self) -> bool {
+        self.excess_failures.load(Ordering::Relaxed) == EXCESS_FAILURES_MAX && self.is_resting()
     }
 
     fn note_work(&self, now_ms: u64, took: Duration) {
@@ -127,6 +150,16 @@ mod tests {
         };
         assert_eq!(pace.read(waiting), Some(Ok(Some(1))));
         assert!(pace.rests_until_ms.load(Ordering::Relaxed) > SLOW_REST_MS);
+    }
+
+    #[test]
+    fn lookups_are_futile_only_while_most_of_them_fail_during_a_rest() {
+        for (one_success_in, rests, expected) in [(2, true, false), (10, true, true), (10, false, false)] {
+            let pace = Pace::new();
+            pace.rest_until(if rests { u64::MAX } else { 0 });
+            (0..1_000).for_each(|at| _ = pace.read_resting(|| if at % one_success_in == 0 { Ok(()) } else { Err(()) }));
+            assert_eq!(pace.are_lookups_futile(), expected, "one in {one_success_in}");
+        }
     }
 
     #[test]

@@ -10,7 +10,7 @@ use dstore_storage::{Caching, Direction, Engine, Reader};
 use smallvec::SmallVec;
 
 use super::{Begun, Cached, EngineWrites, Found, Shared, State, WrittenKeys, is_cacheable, lock};
-use crate::record_cache::Record;
+use crate::record_cache::{Record, RecordCache};
 
 /// A search collects at most so many records and bytes, so that a long one neither empties the cache nor holds up the loop.
 const SEARCH_ROOM: Room = Room { records: 128, bytes: 512 << 10 };
@@ -44,6 +44,13 @@ pub(super) struct Frozen<E> {
 pub struct Misses {
     frozen_at: EngineWrites,
     collected: Arc<Mutex<Collected>>,
+}
+
+impl Misses {
+    /// When the view was frozen, for [`Cached::is_current`].
+    pub fn frozen_at(&self) -> EngineWrites {
+        self.frozen_at
+    }
 }
 
 impl std::fmt::Debug for Misses {
@@ -105,13 +112,22 @@ impl<E: Engine> Cached<E> {
 
     /// Caches those of the records that are still current. Returns the number of all.
     pub fn cache_misses(&self, misses: &Misses) -> usize {
+        self.add_misses(misses, RecordCache::insert)
+    }
+
+    /// The same for records that are not needed again now. A full cache takes them at their second miss.
+    pub fn offer_misses(&self, misses: &Misses) {
+        self.add_misses(misses, RecordCache::offer);
+    }
+
+    fn add_misses(&self, misses: &Misses, add: fn(&mut RecordCache, Record)) -> usize {
         let records = std::mem::take(&mut lock(&misses.collected).records);
         let count = records.len();
         if count > 0 {
             let mut state = self.state_mut();
             for record in records {
                 if state.is_unchanged(record.key(), misses.frozen_at, &self.shared.written_keys) {
-                    state.records.insert(record);
+                    add(&mut state.records, record);
                 }
             }
         }

@@ -5,6 +5,7 @@ mod spans;
 use dstore_storage::MemoryEngine;
 
 use super::*;
+use crate::record_cache::VALUE_BYTES_MAX;
 use crate::tests::random;
 use crate::write_buffer::STAYS_SECONDS_MAX;
 

@@ -5,9 +5,16 @@ use std::sync::atomic::Ordering::Relaxed;
 
 use bytes::Bytes;
 use dstore_storage::join;
+use dstore_storage::layout::library::catalog;
 
 /// Larger values are not cached here: the engine's block cache serves them as well.
 pub(crate) const VALUE_BYTES_MAX: usize = 64 << 10;
+
+/// Whether the cache takes a value of this length. It takes any definition of an index, since each search reads that whole.
+#[inline]
+pub(crate) fn takes_value(key: &[u8], value_bytes: usize) -> bool {
+    value_bytes <= VALUE_BYTES_MAX || catalog::name(key).is_some()
+}
 
 /// Memory of an allocation besides its bytes: the reference count, and the least that the allocator rounds up.
 const BLOCK_OVERHEAD_BYTES: usize = 32;
@@ -52,7 +59,7 @@ impl Record {
 
     /// Copies a record, but no value that the cache would refuse.
     pub(crate) fn unless_long(key: &[u8], value: &[u8]) -> Record {
-        if value.len() > VALUE_BYTES_MAX { Record::elsewhere(key) } else { Record::new(key, Some(value)) }
+        if takes_value(key, value.len()) { Record::new(key, Some(value)) } else { Record::elsewhere(key) }
     }
 
     /// A record that exists, without its value.

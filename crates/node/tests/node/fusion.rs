@@ -25,7 +25,10 @@ fn each_command_has_its_own_reply_or_error_and_its_own_key() {
             ":1 | -ERR value is not an integer or out of range | :3 | $1 3",
         ),
         ("ZINCRBY z -0 a; ZINCRBY z 2 a; ZADD z 1 b; ZADD z CH 3 b 1 c", "$2 -0 | $1 2 | :1 | :2"),
-        ("INCR a; INCR b; INCR a; INCR q; INCR c; INCR c; DBSIZE", &format!(":1 | :1 | :2 | {WRONG_TYPE} | :1 | :2 | :8")),
+        (
+            "INCR a; INCR b; INCR a; INCR q; INCR c; INCR c; DBSIZE",
+            &format!(":1 | :1 | :2 | {WRONG_TYPE} | :1 | :2 | :8"),
+        ),
         ("SET d 1 GET; SET e 2 GET; SET d 3 GET; DEL d; DEL e; DEL d; DBSIZE", "$-1 | $-1 | $1 1 | :1 | :1 | :0 | :8"),
     ] {
         assert_eq!(pipeline(&mut driver, client, lines), replies);
@@ -54,7 +57,10 @@ fn commands_on_one_collection_share_a_version_and_those_on_different_keys_do_not
     let mut driver = Driver::new();
     let client = driver.connect();
     pipeline(&mut driver, client, "SET a 1; SET b 1; RPUSH q 1; RPUSH q 2; RPUSH q 3; SET c 1");
-    let version = |key| driver.settle(client, &format!("KV.VERSION {key}"))[1..].parse::<u64>().unwrap();
+    let version = |key| {
+        let reply = driver.settle(client, &format!("KV.VERSION {key}"));
+        reply.split_once(' ').unwrap().1.parse::<u64>().unwrap()
+    };
     let versions = ["a", "b", "q", "c"].map(version);
     assert_eq!(versions.map(|version| version - versions[0]), [0, 1, 2, 3]);
 }

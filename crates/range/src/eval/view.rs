@@ -30,6 +30,8 @@ pub enum IoMode {
     Blocking,
     /// Fail with [`ViewError::NotInMemory`] instead of waiting for the disk.
     NonBlocking,
+    /// The same, and also fail for a record that is [unlikely](Reader::try_get_if_likely) to be in memory.
+    IfLikely,
 }
 
 impl IoMode {
@@ -52,6 +54,7 @@ impl<E: Reader + ?Sized> View for OverlayView<'_, E> {
             OverlayLookup::Miss => match self.io {
                 IoMode::Blocking => self.engine.get(key),
                 IoMode::NonBlocking => self.engine.try_get(key),
+                IoMode::IfLikely => self.engine.try_get_if_likely(key),
             }
             .map_err(to_view_error),
         }
@@ -122,7 +125,7 @@ impl<'a, E: Reader + ?Sized> OverlayView<'a, E> {
     fn scan_engine(&self, span: Range<&[u8]>, direction: Direction, visit: &mut Visitor<'_>) -> Result<(), ViewError> {
         let cursor = match self.io {
             IoMode::Blocking => self.engine.scan(span, direction),
-            IoMode::NonBlocking => self.engine.try_scan(span, direction),
+            IoMode::NonBlocking | IoMode::IfLikely => self.engine.try_scan(span, direction),
         };
         let mut cursor = cursor.map_err(to_view_error)?;
         while let Some((key, value)) = cursor.entry() {

@@ -21,7 +21,7 @@
 
 use std::sync::Arc;
 
-use dstore_cache::EngineWrites;
+use dstore_cache::Misses;
 use dstore_kv::{Mode, View, ViewError};
 use dstore_storage::layout::Stamp;
 use dstore_storage::{Engine, Reader};
@@ -33,7 +33,8 @@ use crate::eval::read_set::{Granularity, RecordingView};
 use crate::eval::view::{IoMode, OverlayView};
 use crate::eval::{Evaluator, event_loop_read_meter};
 use crate::format::request_record;
-use crate::job::{JobOutput, PrefetchedReply, Token};
+use crate::job::{JobOutput, JobPurpose, PrefetchedReply, RangeJob, Token};
+use crate::output::Output;
 use crate::replica::Replica;
 use crate::scheduler::{ResumeAction, Scheduler, Task, WaitReason};
 
@@ -91,15 +92,14 @@ pub(crate) fn prefetch_and_park(
     task.prefetches += 1;
     let is_single_read = resume == ResumeAction::Read
         && matches!(&task.batch().items[..], [Item { work: work @ Work::One(_), .. }] if !work.runs_script());
-    let (engine, batch) = (replica.state().engine(), Some(task.request.batch.clone()));
+    let ((data, misses), batch) =
+        (replica.state().engine().freeze_inner_with_misses(), Some(task.request.batch.clone()));
     if is_single_read {
-        let (read, (data, frozen_at)) =
-            (single_read_prefetch_job(now, &task, replica, executor), engine.freeze_inner());
+        let read = single_read_prefetch_job(now, &task, replica, executor);
         let token = scheduler.park(now.mono, task, WaitReason::Disk, resume);
-        return spawn_prefetch_job(token, data, batch, replica, scheduler, move |view| read(view, frozen_at));
+        return spawn_prefetch_job(token, data, batch, replica, scheduler, move |view| read(view, misses));
     }
     let read = batch_dry_run(now, &task, replica, executor);
-    let (data, misses) = engine.freeze_inner_with_misses();
     let token = scheduler.park(now.mono, task, WaitReason::Disk, resume);
     spawn_prefetch_job(token, data, batch, replica, scheduler, |view| read(view).map(|()| JobOutput::Records(misses)));
 }
@@ -145,12 +145,12 @@ fn single_read_prefetch_job<E: Engine>(
     task: &Task,
     replica: &Replica<E>,
     executor: &Executor,
-) -> impl FnOnce(&dyn View, EngineWrites) -> Result<JobOutput, ViewError> + Send + use<E> {
+) -> impl FnOnce(&dyn View, Misses) -> Result<JobOutput, ViewError> + Send + use<E> {
     let (batch, range, settings) = (task.request.batch.clone(), replica.id(), executor.settings.clone());
     let (applied, now_ms) = (replica.state().applied().stamp, replica.corrected_wall_clock_ms(now));
     let mut cursors = executor.cursors.twin(&batch.items[0].work.cursors());
     let uses_before = cursors.is_empty().then(|| cursors.uses());
-    move |view, frozen_at| {
+    move |view, misses| {
         let (item, view) = (&batch.items[0], RecordingView::new(view, Granularity::Record(range)));
         let meter = event_loop_read_meter(&settings.limits, &item.work);
         let mut events = Vec::new();
@@ -163,7 +163,7 @@ fn single_read_prefetch_job<E: Engine>(
         )?;
         // Discards the reply if the command used a cursor or the random generator: this job cannot update the range's own copies.
         let Some(done) = done.filter(|_| uses_before == Some(cursors.uses())) else { return Ok(JobOutput::Nothing) };
-        Ok(JobOutput::Prefetched(Box::new(PrefetchedReply { done, events, read: view.finish(), frozen_at })))
+        Ok(JobOutput::Prefetched(Box::new(PrefetchedReply { done, events, read: view.finish(), misses })))
     }
 }
 
@@ -179,7 +179,7 @@ fn spawn_prefetch_job(
     replica.counts_mut().prefetches += 1;
     let range = replica.id();
     let ownership = replica.state().ownership().cloned();
-    scheduler.spawn_job(range, token, move || {
+    let job = RangeJob::new(range, token, move || {
         let data = ReadAhead::new(&*data, batch.iter().flat_map(|batch| batch.data_keys()));
         match read(&OverlayView::of_snapshot(range, &data).restricted_to(ownership.as_deref())) {
             Err(ViewError::TooMuch | ViewError::NotHere | ViewError::Locked) => Ok(JobOutput::Nothing),
@@ -189,4 +189,5 @@ fn spawn_prefetch_job(
             read => Ok(read?),
         }
     });
+    scheduler.push_output(Output::Read(job.with_purpose(JobPurpose::Prefetch)));
 }

@@ -23,6 +23,7 @@ use crate::context::Context;
 use crate::error::NodeError;
 use crate::eval::Attempt;
 use crate::eval::decided::DecidedTransactions;
+use crate::eval::view::IoMode;
 use crate::executor::{Executor, prefetch, searches};
 use crate::job::{FinishedJob, JobOutput, PrefetchedReply, Token};
 use crate::leader::Leader;
@@ -219,8 +220,9 @@ impl<E: Engine> Range<E> {
         let spent_before = executor.node_resources().turn.read_bytes();
         executor.begin_batch(task.batch(), replica);
         let (mut done, mut events, mut bytes) = (Vec::with_capacity(task.batch().items.len()), Vec::new(), 0);
+        let io = if task.prefetches == 0 { IoMode::IfLikely } else { task.io_mode() };
         for Item { work, .. } in &task.batch().items {
-            let tried = executor.read(now, work, task.io_mode(), leader.as_deref().map(Leader::absent_keys), replica);
+            let tried = executor.read(now, work, io, leader.as_deref().map(Leader::absent_keys), replica);
             let tried = match (tried?, &leader) {
                 (Attempt::Locked, Some(leader)) => read_with_txn_outcomes(now, work, &task, leader, replica, executor)?,
                 (tried, _) => tried,
@@ -453,8 +455,9 @@ impl<E: Engine> Range<E> {
         let JobOutput::Prefetched(prefetched) = read else {
             return self.resume_parked_task(now, waiter, WaitReason::Disk);
         };
-        let PrefetchedReply { done, events, read, frozen_at } = *prefetched;
-        if !read.is_unchanged_since(self.replica.state().engine(), frozen_at) {
+        let PrefetchedReply { done, events, read, misses } = *prefetched;
+        self.replica.state().engine().offer_misses(&misses);
+        if !read.is_unchanged_since(self.replica.state().engine(), misses.frozen_at()) {
             mark!(ColdAnswerOutdated);
             self.resume_parked_task(now, waiter, WaitReason::Disk)?;
         } else if self.executor.node_resources().replies.admits(|| done.bytes()) {

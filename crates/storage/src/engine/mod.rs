@@ -95,6 +95,15 @@ pub trait Reader {
         self.get(key)
     }
 
+    /// Like [`Reader::try_get`], but a busy reader may refuse without a search if that would probably fail. For the first attempt of a
+    /// read that another thread can do as a whole.
+    ///
+    /// # Errors
+    /// The errors of [`Reader::try_get`].
+    fn try_get_if_likely(&self, key: &[u8]) -> Result<Option<Bytes>, EngineError> {
+        self.try_get(key)
+    }
+
     /// Like [`Reader::scan`], for callers that must not block on a disk; see [`Reader::try_get`].
     ///
     /// # Errors

@@ -23,6 +23,10 @@ impl<T: Reader + ?Sized> Reader for Arc<T> {
         (**self).try_get(key)
     }
 
+    fn try_get_if_likely(&self, key: &[u8]) -> Result<Option<Bytes>, EngineError> {
+        (**self).try_get_if_likely(key)
+    }
+
     fn try_scan<'a>(&'a self, range: Range<&[u8]>, direction: Direction) -> Result<Box<dyn Cursor + 'a>, EngineError> {
         (**self).try_scan(range, direction)
     }
