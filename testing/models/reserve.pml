@@ -1,4 +1,4 @@
-/* Reserving batches of one node that overlap: three of them, over two ranges with one key each.
+/* Reserving batches of one node, one after another: three of them, over two ranges with one key each.
  *
  * A batch has one member. It sends its reservations and its fetches at once, and the leaders may serve them in any order. A fetch reads
  * the applied state, which may lag. So the coordinator fetches again what is older than its grant. A value is the stamp of its change.
@@ -8,12 +8,12 @@
  */
 #include "common.pml"
 
-mtype = { early_fetch_trusted, stale_fetch_kept, running_keys_ignored, waiting_keys_ignored };
+mtype = { early_fetch_trusted, stale_fetch_kept, running_keys_ignored };
 
 #define WRITES 2
 #define FAULTS 1
 
-bool serializable = true, reserved_accepted = true, no_own_conflict = true, no_overtaking = true, no_deadlock = true;
+bool serializable = true, reserved_accepted = true, no_own_conflict = true, no_deadlock = true;
 
 /* A batch. */
 #define WAITING 0
@@ -49,10 +49,8 @@ hidden byte i;
 #define IS_FREE(r) (range[r].holder == NOBODY && range[r].prepared == NOBODY)
 
 #define IS_RUNNING(b) (phase[b] != WAITING && phase[b] != DONE)
-#define SHARES(a, b) (a != b && (keys[a] & keys[b]) != 0)
-#define IS_AHEAD(a, b) (a < b && SHARES(a, b) && phase[a] == WAITING)
-#define HOLDS_BACK(a, b) (SHARES(a, b) && IS_RUNNING(a) && !PLANTED(running_keys_ignored) || IS_AHEAD(a, b) && !PLANTED(waiting_keys_ignored))
-#define MAY_BEGIN(b) (phase[b] == WAITING && !HOLDS_BACK(0, b) && !HOLDS_BACK(1, b) && !HOLDS_BACK(2, b))
+#define HOLDS_BACK(a, b) (a < b && phase[a] != DONE && !(IS_RUNNING(a) && PLANTED(running_keys_ignored)))
+#define MAY_BEGIN(b) (phase[b] == WAITING && !HOLDS_BACK(0, b) && !HOLDS_BACK(1, b))
 
 #define IS_STALE(p) (part[p].seen < part[p].needs && !PLANTED(stale_fetch_kept) && !PLANTED(early_fetch_trusted))
 #define HAS_BOTH(p) (part[p].lock == ANSWERED && part[p].fetch == ANSWERED)
@@ -69,7 +67,6 @@ inline choose_keys(b) {
 }
 
 inline begin(b) {
-  CHECK(no_overtaking, !IS_AHEAD(0, b) && !IS_AHEAD(1, b));
   phase[b] = RESERVING;
   for (i : 2 * b .. 2 * b + 1) { TRY(USES(i) -> part[i].lock = SENT; part[i].fetch = SENT) }
 }

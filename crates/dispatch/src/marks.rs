@@ -22,7 +22,6 @@ dstore_raft::list_marks! {
     TransactionFrozen => "a long read ends its holds before it is evaluated",
     TransactionBusy => "a congested leader refuses a step",
     TurnKept => "a woken client keeps its turn while it needs other ranges",
-    BatchesOverlap => "a reserving batch begins beside another of its node",
     FetchedEarlyAgain => "records that were fetched beside a reservation are too old",
     RequestsBatched => "the requests of several clients run as one transaction",
     ReadsScattered => "reads travel to a leader as commands",

@@ -13,7 +13,7 @@
 //! Local requests are batched once per event loop iteration, and any number of their batches may be in flight.
 //!
 //! If too many local writes abort only because another member of their batch had a conflict, they go through [`QueueId::Reserving`]
-//! instead. Its batches try-lock their keys first, and leave out the requests whose keys are taken. Those on different keys overlap.
+//! instead. Its batches try-lock their keys first, and leave out the requests whose keys are taken.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
@@ -187,29 +187,20 @@ impl Batches {
     ) -> Option<(Vec<BatchMember>, Option<QueueId>, BatchLocks)> {
         let now = context.now;
         while let Some(id) = self.due.pop_first() {
-            // Under overload, a further batch would only wait for the same processors and disks.
-            let may_begin = |queue: &&mut BatchQueue| queue.running.is_empty() || !context.is_overloaded();
-            let Some(queue) = self.queues.get_mut(&id).filter(may_begin) else { continue };
-            if queue.running.is_empty()
-                && let Some(until) = queue.delayed_until(now)
-            {
+            let Some(queue) = self.queues.get_mut(&id).filter(|queue| queue.running.is_none()) else { continue };
+            if let Some(until) = queue.delayed_until(now) {
                 self.delayed.insert(id, until);
                 continue;
             }
             self.delayed.remove(&id);
-            let admitted = queue.running.admit(&mut queue.waiting, queue.size_limit.get());
-            let mut members = take_batch(&mut queue.waiting, admitted);
+            let mut members = take_batch(&mut queue.waiting, queue.size_limit.get());
             if !members.is_empty() {
                 if id == QueueId::Reserving {
                     // Waiting behind batches that succeed is no sign of a failure, so it restarts the timeout.
                     let deadline = self.reserving_confirmed_at + context.request_timeout;
                     members.iter_mut().for_each(|member| member.deadline = member.deadline.max(deadline));
                 }
-                if !queue.running.is_empty() {
-                    mark!(BatchesOverlap);
-                }
-                self.due.insert(id);
-                queue.begin_batch(now, id, name, &members);
+                queue.begin_batch(now, name, &members);
                 let locks = queue.plan_batch_locks(now, id, &members, &context.outbox);
                 return Some((members, Some(id), locks));
             }
@@ -245,7 +236,7 @@ impl Batches {
     /// queue, because it may be waiting for a range that the queued requests do not need.
     pub(super) fn unblock_queue(&mut self, name: TransactionName, batch: &BatchClient) {
         if let Some(id) = batch.queue {
-            self.schedule_queue(id).running.remove(name);
+            self.schedule_queue(id).running.take_if(|running| *running == name);
         }
     }
 

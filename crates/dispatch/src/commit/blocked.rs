@@ -6,26 +6,18 @@
 //! and the pop. Until that batch's outcome is known, the blocked command's own transaction is suspended, so that it cannot pop too.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::time::Duration;
 
 use bytes::Bytes;
 use dstore_raft::{NodeId, Time};
 use dstore_storage::RangeId;
 use dstore_transaction::messages::TransactionName;
 use dstore_transaction::{Member, Waiter, Waiters, awaited_keys};
-use dstore_wire::{Command, LaneId, Origin};
+use dstore_wire::{LaneId, Origin};
 
 use super::Coordinator;
 use super::clients::{ActiveTransaction, BatchClient};
 use super::queue::QueueId;
 use crate::cache::RangeCache;
-
-/// If at least this many clients are already blocked on a key, a new blocking command is not expected to get an element from that key soon.
-const LONG_WAIT_QUEUE_CLIENTS_MIN: usize = 8;
-
-/// How long a blocking command is delayed so that it can share a transaction with other requests. The delay applies only if many clients
-/// are already blocked on each of its keys.
-const BLOCKED_COMMAND_BATCH_DELAY: Duration = Duration::from_millis(20);
 
 /// The blocking commands, such as BLPOP, that were forwarded to this node. Finds their transactions by key or by client connection.
 #[derive(Debug, Default)]
@@ -65,17 +57,6 @@ impl BlockedRequests {
         }
         if queues.is_empty() {
             self.by_key.remove(&home);
-        }
-    }
-
-    /// Returns how long to delay a new blocking command so that it can share a batch. It is delayed only if many clients already wait on
-    /// each of its keys, since it is then unlikely to get an element soon.
-    pub(super) fn batching_delay(&self, home: RangeId, command: &Command) -> Duration {
-        let waiting = |key: &Bytes| self.by_key.get(&home).and_then(|keys| keys.get(key)).map_or(0, BTreeSet::len);
-        if awaited_keys(command).iter().map(waiting).min() >= Some(LONG_WAIT_QUEUE_CLIENTS_MIN) {
-            BLOCKED_COMMAND_BATCH_DELAY
-        } else {
-            Duration::ZERO
         }
     }
 

@@ -54,11 +54,6 @@ impl Context<'_> {
     pub(super) fn are_votes_slow(&self) -> bool {
         !self.timeout_extension().is_zero()
     }
-
-    /// Whether votes take a whole retry interval on average. The likely cause is that nodes have more work than they can do.
-    pub(super) fn is_overloaded(&self) -> bool {
-        self.commits.vote_latency.mean(self.now) >= self.interval
-    }
 }
 
 impl CoordinatorState {

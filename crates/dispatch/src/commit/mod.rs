@@ -16,7 +16,6 @@ mod context;
 mod cross_range_counts;
 mod locking;
 mod outbox;
-mod overlap;
 mod queue;
 mod scatter;
 mod staging;
@@ -141,9 +140,7 @@ impl Coordinator {
         forwarded: Member,
     ) {
         self.shared.counts.guests += 1;
-        let delayed_until =
-            forwarded.request.batch.blocking_pop().map_or(now, |taker| now + self.blocked.batching_delay(home, taker));
-        let member = BatchMember { delayed_until, ..BatchMember::new(forwarded, now + self.shared.request_timeout) };
+        let member = BatchMember::new(forwarded, now + self.shared.request_timeout);
         self.batches.enqueue_or_redirect(now, home, member, &mut self.shared.outbox(ranges));
     }
 

@@ -1,5 +1,5 @@
-//! [`BatchQueue`]: a queue of requests that contend for keys. Its batches do not conflict with each other: those of a home run one at a
-//! time, and reserving ones [overlap](super::overlap) only on different keys. The next batch also starts if the running one is slow.
+//! [`BatchQueue`]: a queue of requests that contend for keys. Its batches run one at a time, so they do not conflict with each other. The
+//! next batch also starts if the running one is slow.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
@@ -16,7 +16,6 @@ use super::batch_size::BatchSizeLimit;
 use super::clients::BatchMember;
 use super::locking::BatchLocks;
 use super::outbox::Outbox;
-use super::overlap::RunningBatches;
 
 /// With more clients than this, batches fill without a group commit delay.
 const GROUP_COMMIT_WRITERS_MAX: usize = 8;
@@ -54,7 +53,8 @@ const SINGLE_RANGE_STREAK_MAX: u32 = 4;
 #[derive(Debug, Default)]
 pub(super) struct BatchQueue {
     pub(super) waiting: VecDeque<BatchMember>,
-    pub(super) running: RunningBatches,
+    /// The batch that the next one waits for.
+    pub(super) running: Option<TransactionName>,
     /// Whether the last batch has met a conflict.
     pub(super) has_conflicted: bool,
     pub(super) size_limit: BatchSizeLimit,
@@ -73,22 +73,18 @@ impl BatchQueue {
     /// Expires old conflicts. True if the queue then has no requests, no running batch and no contended keys.
     pub(super) fn prune_and_check_unused(&mut self, now: Time) -> bool {
         self.contended.retain(|_, (until, _)| now < *until);
-        self.waiting.is_empty() && self.running.is_empty() && self.contended.is_empty()
+        self.waiting.is_empty() && self.running.is_none() && self.contended.is_empty()
     }
 
     /// The time until which the next batch is delayed to collect more requests; none if there is no delay.
     pub(super) fn delayed_until(&self, now: Time) -> Option<Time> {
-        let first = self.waiting.front()?;
-        let of_blocking = self.waiting.iter().all(|member| now < member.delayed_until).then_some(first.delayed_until);
-        of_blocking.or_else(|| self.group_commit_delay.delayed_until(now, count_nonblocking_requests(&self.waiting)))
+        self.waiting.front()?;
+        self.group_commit_delay.delayed_until(now, count_nonblocking_requests(&self.waiting))
     }
 
     /// Marks a batch as running, and records its requests' time in the queue.
-    pub(super) fn begin_batch(&mut self, now: Time, id: QueueId, name: TransactionName, members: &[BatchMember]) {
-        match id {
-            QueueId::Reserving => self.running.add(name, members),
-            QueueId::Home(_) => self.running.add_exclusive(name),
-        }
+    pub(super) fn begin_batch(&mut self, now: Time, name: TransactionName, members: &[BatchMember]) {
+        self.running = Some(name);
         for member in members {
             member.inner.request.batch.stopwatch.note_until(now, Cause::Lock, None);
         }

@@ -31,7 +31,7 @@ impl VoteLatency {
         (self.mean, self.sampled_at) = ((self.mean(now) * (SMOOTHING - 1) + sample) / SMOOTHING, now);
     }
 
-    pub(super) fn mean(&self, now: Time) -> Duration {
+    fn mean(&self, now: Time) -> Duration {
         if now.since(self.sampled_at) < MEAN_TTL { self.mean } else { Duration::ZERO }
     }
 

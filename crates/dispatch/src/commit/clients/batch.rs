@@ -38,8 +38,6 @@ pub(in crate::commit) struct BatchMember {
     pub(in crate::commit) begins_batch: bool,
     /// Whether the client has stopped waiting since the batch began. The request is then not retried.
     pub(in crate::commit) has_left: bool,
-    /// Until this time the request waits for others to share its batch, instead of starting one.
-    pub(in crate::commit) delayed_until: Time,
     /// If the batch could not try-lock one of this request's keys because another transaction holds it: the range and the key.
     pub(in crate::commit) taken: Option<(RangeId, Bytes)>,
 }
@@ -54,7 +52,6 @@ impl BatchMember {
             is_long: false,
             begins_batch: false,
             has_left: false,
-            delayed_until: Time::default(),
             taken: None,
         }
     }

@@ -269,7 +269,6 @@ fn a_worker_that_arrives_with_its_job_takes_it_in_the_same_commit() {
     cluster.pass(20);
     let before = entries(cluster);
     cluster.send(1, worker, "BRPOP a z 0");
-    cluster.settle();
     cluster.send(3, producer, "LPUSH z 1 2 3 4 5 6 7 8 9");
     cluster.send(3, producer, "DEL z");
     cluster.settle();

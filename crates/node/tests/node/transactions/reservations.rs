@@ -86,15 +86,14 @@ fn what_was_fetched_before_a_change_is_fetched_again_without_a_conflict() {
 }
 
 #[test]
-fn batches_overlap_on_different_keys_and_keep_the_order_on_each() {
+fn requests_that_arrive_during_a_batch_share_the_next_and_keep_their_order() {
     let cluster = &mut reserving_cluster();
     let (before, mut sent) = (conflicts(cluster), Vec::new());
     let turns: [(&[&str], &[&str]); 4] = [
         (&["MSET a1 first z1 1"], &["a1"]),
-        (&["MSET a2 1 z2 1"], &["a2"]),
-        // One request is fewer than the two that run.
+        (&["MSET a2 1 z2 1"], &[]),
         (&["MSET a1 second z3 second"], &[]),
-        (&["MSET a3 1 z3 third", "MSET a4 1 z4 1", "MSET b 1 y 1"], &["a4"]),
+        (&["MSET a3 1 z3 third", "MSET a4 1 z4 1", "MSET b 1 y 1"], &[]),
     ];
     for (requests, expected) in turns {
         begin_all(cluster, requests);
@@ -102,6 +101,12 @@ fn batches_overlap_on_different_keys_and_keep_the_order_on_each() {
         assert_eq!(reserved(&envelopes), expected, "{requests:?}");
         sent.extend(envelopes);
     }
+    // The reservations of the first batch, and then its Prepares.
+    for _ in 0..2 {
+        sent.iter().for_each(|envelope| deliver_envelope(cluster, envelope));
+        sent = take_envelopes(cluster);
+    }
+    assert_eq!(reserved(&sent), ["a1", "a2", "a3", "a4"]);
     heal(cluster);
     sent.iter().for_each(|envelope| deliver_envelope(cluster, envelope));
     assert_eq!(replies(cluster, 3, 6), ["+OK"; 6]);
