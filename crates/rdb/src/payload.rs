@@ -41,6 +41,13 @@ impl<'a> PayloadReader<'a> {
         self.value.kind()
     }
 
+    /// The length that a bitmap claims, if that is allowed; otherwise 0. A few bytes can stand for a long string, so a caller may want to
+    /// know this before the first element.
+    pub fn bitmap_bytes(&self) -> usize {
+        let claimed = self.value.is_bitmap().then(|| { self.input }.length().ok()).flatten();
+        claimed.filter(|len| *len <= self.input.string_bytes_max as u64).unwrap_or(0) as usize
+    }
+
     /// Collects the [`StreamExtras`] instead of passing over them. Together they may be as large as one string.
     pub fn keep_stream_extras(&mut self) {
         self.value.stream().into_iter().for_each(|stream| stream.keep_extras());

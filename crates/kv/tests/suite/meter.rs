@@ -157,3 +157,14 @@ fn a_plain_get_answers_and_costs_as_its_evaluation_does() {
         assert_eq!((plain, short.spent()), expected, "{name}");
     }
 }
+
+#[test]
+fn a_compressed_bitmap_counts_before_it_is_expanded() {
+    // It claims 8 MiB. Only the expansion would show that it is damaged.
+    let mut payload = b"\x21\x80\x00\x80\x00\x00\x01x".to_vec();
+    dstore_rdb::seal_payload(&mut payload, 16);
+    let (mut store, request) = (Store::new(1_000), ["restore".into(), "bits".into(), "0".into(), payload.into()]);
+    let mode = Mode::Write { stamp: store.next_stamp(), ordinal: 0 };
+    let tried = store.evaluate_metered(resolve(&request).unwrap(), &request, mode, &Meter::new(MIB));
+    assert!(matches!(tried, Err(ViewError::TooMuch)), "{tried:?}");
+}

@@ -202,6 +202,10 @@ impl ValueReader {
         self.kind
     }
 
+    pub(crate) fn is_bitmap(&self) -> bool {
+        matches!(self.state, State::Bitmap(_))
+    }
+
     /// Its reader, if it is a stream.
     pub(crate) fn stream(&mut self) -> Option<&mut StreamReader> {
         if let State::Stream(reader) = &mut self.state { Some(reader) } else { None }

@@ -40,6 +40,7 @@ fn restore(
     mut dumped: Dumped<'_>,
     expires_at_ms: Option<u64>,
 ) -> Result<(), Stop> {
+    evaluation.spend(dumped.reader.bitmap_bytes())?;
     let Some(Element::String(string)) = dumped.reader.next().map_err(refuse)? else {
         return Err(Stop::error(errors::BAD_FORMAT));
     };
