@@ -174,7 +174,7 @@ impl<E: Engine> Cached<E> {
         &self.shared.engine
     }
 
-    /// Whether a view of [`Cached::freeze_inner`] certainly shows these keys and spans as a read would find them now.
+    /// Whether the view that was [frozen then](Misses::frozen_at) certainly shows these keys and spans as a read would find them now.
     pub fn is_current<'a>(
         &self,
         frozen_at: EngineWrites,

@@ -43,7 +43,11 @@ pub(crate) fn run(
         admission::check_documents(&mut evaluation, command)?;
         time_series::forget_removed(&mut evaluation).map(|()| reply)
     }));
-    let result = result.unwrap_or_else(|panic| Err(after_panic(&*panic, command, evaluation.context.db)));
+    let result = result.unwrap_or_else(|panic| match fused {
+        [] => Err(after_panic(&*panic, command, evaluation.context.db)),
+        // The commands then run one by one, which shows whose key it is.
+        _ => Err(Stop::from(OwnError::Bug)),
+    });
     let needs_time = evaluation.met_expired();
     let mut messages = match &evaluation.missed {
         Some(missed) => wanted.messages(&missed.take_events(&evaluation.context, spec, command.args)),

@@ -25,7 +25,7 @@ pub enum JobPurpose {
     Consensus,
     /// Work that clients may be waiting for. The default.
     Clients,
-    /// Like `Clients`, but it only loads the records of a short command.
+    /// Like `Clients`, but it only loads records for work that runs on the event loop.
     Prefetch,
     /// The first attempt of a search, which is mostly CPU-bound. Indexing and write jobs run first, because if they fall behind, later
     /// searches have more to read.

@@ -83,10 +83,8 @@ impl<E: Engine> Cached<E> {
     }
 
     /// Freezes the data without the write buffer. Unlike [`Engine::freeze`], this does not make the next write copy that buffer.
-    pub fn freeze_inner(&self) -> (Box<dyn Reader + Send + Sync>, EngineWrites) {
-        let frozen = self.frozen();
-        let frozen_at = frozen.frozen_at;
-        (Box::new(frozen), frozen_at)
+    pub fn freeze_inner(&self) -> Box<dyn Reader + Send + Sync> {
+        Box::new(self.frozen())
     }
 
     /// As [`Engine::freeze`], for a reader whose records should go to [`Cached::cache_misses`] afterwards.

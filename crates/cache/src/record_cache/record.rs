@@ -7,7 +7,7 @@ use bytes::Bytes;
 use dstore_storage::join;
 use dstore_storage::layout::library::catalog;
 
-/// Larger values are not cached here: the engine's block cache serves them as well.
+/// Larger values of keys are not cached here: the engine's block cache serves them as well.
 pub(crate) const VALUE_BYTES_MAX: usize = 64 << 10;
 
 /// Whether the cache takes a value of this length. It takes any definition of an index, since each search reads that whole.

@@ -74,7 +74,7 @@ impl Slot {
     }
 }
 
-/// The evaluation of one command.
+/// The evaluation of one command, and of those that are fused with it.
 pub(crate) struct Evaluation<'a> {
     pub(crate) view: &'a dyn View,
     pub(crate) context: Context<'a>,

@@ -137,7 +137,7 @@ impl<'a> Meter<'a> {
         Meter { memory, ..self }
     }
 
-    /// Lends the meter an arena for written records, or takes it back. Only a single command may have one: in a MULTI or script, a few
+    /// Lends the meter an arena for written records, or takes it back. Only plain commands may have one: in a MULTI or script, a few
     /// surviving records could keep many blocks alive, which nothing counts.
     #[inline]
     pub fn swap_arena(&self, arena: &mut Option<Arena>) {

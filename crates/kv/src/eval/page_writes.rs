@@ -1,4 +1,4 @@
-//! [`PageWrites`]: counts the pages that one command, MULTI or script has rewritten.
+//! [`PageWrites`]: counts the pages that one evaluation, MULTI or script has rewritten.
 //!
 //! Those of sketches always count. Those of hashes, sets and sorted sets count at feature level 20, against a limit of their own. The chunk of a
 //! hash then counts as a page, and so do the records that replace it.

@@ -17,7 +17,7 @@
 //!
 //! - The prefetch of a batch can return the records that it has read, which then enter the record cache.
 //! - The prefetch of a single read command returns the reply. The event loop sends it if the records that were read are still current,
-//!   which linearizes the read at the time it was suspended. Its records enter the record cache only if they are read again.
+//!   which linearizes the read at the time it was suspended. A full record cache takes its records only at their second miss.
 
 use std::sync::Arc;
 
@@ -56,7 +56,7 @@ impl PrefetchState {
     ) {
         let token = scheduler.next_token();
         *self = PrefetchState { count: self.count.saturating_add(1), running: Some(token) };
-        let (data, _) = replica.state().engine().freeze_inner();
+        let data = replica.state().engine().freeze_inner();
         spawn_prefetch_job(token, data, None, replica, scheduler, |view| read(view).map(|()| JobOutput::Nothing));
     }
 
