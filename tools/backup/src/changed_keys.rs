@@ -88,6 +88,10 @@ impl ChangedKeysReader {
 }
 
 impl ChangeLog for ChangedKeysReader {
+    fn name(&self) -> &'static str {
+        "the cluster's log"
+    }
+
     fn read_changes(&mut self, sink: &mut ChangeSink<'_>) -> anyhow::Result<()> {
         let Err(error) = self.read_through_one_node(sink) else {
             self.misses = 0;

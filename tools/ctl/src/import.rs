@@ -75,6 +75,10 @@ pub struct Import {
     #[arg(long, value_name = "DIR")]
     work_dir: Option<PathBuf>,
 
+    /// Copy a server by SCAN even if it allows replicas. Without this flag, that happens if it refuses PSYNC
+    #[arg(long)]
+    scan: bool,
+
     /// Do not compare all keys before the switch
     #[arg(long)]
     no_compare: bool,
@@ -149,6 +153,7 @@ impl Import {
             target: self.connect.target()?,
             selection: self.selection.selection()?,
             pauses: self.pause.map(|pause| pause == PausedWrites::All),
+            scans: self.scan,
             existing: match self.existing {
                 ExistingKeys::Refuse => ExistingDataPolicy::Refuse,
                 ExistingKeys::Delete => ExistingDataPolicy::Delete,

@@ -148,6 +148,11 @@ impl TransactionApplier {
         Ok(())
     }
 
+    /// Whether this run of the import has changed the cluster.
+    pub(crate) fn has_written(&self) -> bool {
+        self.owns_checkpoint_key
+    }
+
     pub(crate) fn selection(&self) -> &Selection {
         &self.selection
     }

@@ -71,6 +71,13 @@ impl ReplicationCursor {
 }
 
 impl Checkpoint {
+    /// The checkpoint of an import by SCAN that was ready. It cannot be continued, and keeps another from overwriting the cluster.
+    pub(crate) fn after_scan() -> Checkpoint {
+        let cursor =
+            ReplicationCursor { position: ReplicationPosition { history: "scan".to_owned(), offset: 0 }, database: 0 };
+        Checkpoint { cursors: vec![cursor], is_switched: true, ..Checkpoint::default() }
+    }
+
     pub(crate) fn parse(state: &str) -> Option<Checkpoint> {
         let words: Vec<&str> = state.split(' ').collect();
         let (first, rest) = words.split_at_checked(3)?;

@@ -112,6 +112,7 @@ impl Collected {
 
 /// The two locks are separate, so that the export can take changes while a read waits for a node.
 struct Shared {
+    name: &'static str,
     log: Mutex<Box<dyn ChangeLog>>,
     collected: Mutex<Collected>,
 }
@@ -130,7 +131,7 @@ impl Shared {
         if read.is_ok() {
             collected.changes.complete_until = began;
         }
-        read.context("cannot read the cluster's log")
+        read.with_context(|| format!("cannot read {}", self.name))
     }
 
     fn read_log_within(&self, patience: Duration) -> anyhow::Result<()> {
@@ -174,7 +175,7 @@ impl ChangeCollector {
             read_failure: None,
             spill_failure: None,
         };
-        let shared = Arc::new(Shared { log: Mutex::new(log), collected: Mutex::new(collected) });
+        let shared = Arc::new(Shared { name: log.name(), log: Mutex::new(log), collected: Mutex::new(collected) });
         shared.read_log_within(FIRST_CONNECT_TIMEOUT)?;
         let ((stop, stopped), reader) = (channel(), shared.clone());
         std::thread::Builder::new().name("log".to_owned()).spawn(move || {
@@ -240,7 +241,7 @@ impl ChangeCollector {
         } else if let Some(error) =
             collected.read_failure.as_ref().filter(|_| complete_until.elapsed() >= RETRY_TIMEOUT)
         {
-            bail!("cannot read the cluster's log: {error}");
+            bail!("cannot read {}: {error}", self.shared.name);
         }
         Ok(std::mem::replace(&mut collected.changes, Changes::new(&self.directory, complete_until)?))
     }

@@ -7,14 +7,18 @@ use std::fs::File;
 
 use bytes::Bytes;
 use dstore_rdb::Kind;
-use dstore_resp::Reply;
+use dstore_resp::{Reply, hash_slot};
 use dstore_resp_client::reply::unexpected_reply_error;
-use dstore_resp_client::{Connection, cluster_time_ms, is_redirect, local_time_ms, source_time_ms};
+use dstore_resp_client::{
+    Connection, cluster_time_ms, is_permanent_error, is_permanent_error_reply, is_redirect, local_time_ms,
+    source_time_ms,
+};
 use dstore_transfer::command::Key;
 use dstore_transfer::compare::{
     FetchedValue, KeyDigest, download_dumps, mark_incomplete_vector_dumps, read_cluster_digests, read_key_digests,
     read_next_integer_reply,
 };
+use dstore_transfer::pages::PageReader;
 use dstore_transfer::scan::KeyspaceScan;
 use dstore_transfer::selection::Selection;
 
@@ -35,6 +39,8 @@ pub(crate) struct KeyComparer {
     pub(crate) source: Primaries,
     pub(crate) cluster: Connection,
     selection: Selection,
+    /// Whether a value that the source refuses to DUMP is read with ordinary commands. Otherwise the refusal is an error.
+    pub(crate) reads_pages: bool,
     /// Whether the source supports PEXPIRETIME, and permits the import's user to call it. Otherwise the comparison estimates expiry times
     /// from PTTL.
     has_exact_deadlines: bool,
@@ -85,6 +91,7 @@ impl KeyComparer {
             source,
             cluster: Connection::to_cluster(&options.target),
             selection: options.selection.clone(),
+            reads_pages: false,
             has_exact_deadlines,
             string_bytes_max,
         })
@@ -134,15 +141,28 @@ impl KeyComparer {
         allows_postponed: bool,
     ) -> anyhow::Result<KeyComparisonResult> {
         let (now_ms, limit, is_exact) = (local_time_ms(), self.string_bytes_max, self.has_exact_deadlines);
-        let theirs =
+        let reads_pages = self.reads_pages;
+        let is_failure =
+            |refusal: &&Reply| !reads_pages || !matches!(refusal, Reply::Error(text) if is_permanent_error_reply(text));
+        let mut theirs =
             self.source.read_keys_with_redirects(self.selection.origin(database), names, |client, lookup| {
                 let mut seen = read_key_digests(client, lookup, is_exact, (now_ms, to_storable_deadline), limit)?;
                 mark_incomplete_vector_dumps(client, lookup, &mut seen)?;
-                match seen.iter().flatten().find_map(|seen| seen.refusal.as_ref()) {
+                match seen.iter().flatten().find_map(|seen| seen.refusal.as_ref().filter(is_failure)) {
                     Some(refusal) => Err(unexpected_reply_error(refusal)),
                     None => Ok(seen),
                 }
             })?;
+        for (name, seen) in names.iter().zip(&mut theirs).filter(|(_, seen)| seen.refusal.is_some()) {
+            match self.read_source_pages(&Key { database, name: name.clone() }, |pages| {
+                pages.add_value_to_digest(&mut seen.digest)
+            }) {
+                Err(error) if is_permanent_error(&error) => {
+                    seen.set_unreadable("the source has no commands that read it")
+                }
+                read => read?,
+            }
+        }
         let deadline: fn(i64) -> i64 =
             if allows_postponed { |ms| original_deadline_ms(ms).unwrap_or(ms) } else { |ms| ms };
         let keys = names
@@ -193,6 +213,13 @@ impl KeyComparer {
         self.source.read_keys_with_redirects(self.selection.origin(database), names, |client, lookup| {
             download_dumps(client, lookup, is_exact, file)
         })
+    }
+
+    /// Calls `read` with a reader of the key's value at the source.
+    pub(crate) fn read_source_pages<T>(&mut self, key: &Key, read: impl FnOnce(PageReader<'_>) -> T) -> T {
+        let key = Key { database: self.selection.origin(key.database), name: key.name.clone() };
+        let owner = self.source.slot_owner_index(hash_slot(&key.name)).unwrap_or(0);
+        read(PageReader::of_any_server(&mut self.source.members()[owner].connection, &key))
     }
 
     /// The source's reply to TS.INFO for a key. None if the key is gone, or has got another type.

@@ -30,7 +30,7 @@ pub(crate) struct ImportCounters {
     expired_keys: u64,
     renewable_keys: u64,
     pub(crate) empty_keys: u64,
-    last_change: u64,
+    pub(crate) last_change: u64,
     refused_changes: u64,
     recent_changes: BTreeSet<u64>,
 }

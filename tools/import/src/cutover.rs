@@ -13,6 +13,7 @@ use crate::options::Options;
 use crate::preflight;
 use crate::primaries::{Primaries, Primary};
 use crate::progress::{DoubtKind, ImportOperator, ImportPhase, ImportSummary};
+use crate::report::ImportReport;
 use crate::write_pause::{PAUSE_DURATION, WritePause, pause_server_writes};
 
 /// The replication state of a source server that has confirmed that its writes are paused.
@@ -49,30 +50,13 @@ pub(crate) fn await_cutover(
                 continue;
             }
             confirmed_at = Some(asked_at);
-            operator.show(&match (summary.different.count, summary.refused.count) {
-                (0, 0) => {
-                    ImportPhase::Ready { held: hold.map(WritePause::age), lacks_users: summary.missing_users.is_some() }
-                }
-                (different, refused) => ImportPhase::Incomplete { different, refused },
-            });
+            operator.show(&summary.final_phase(hold.map(WritePause::age)));
         } else if !failures.iter().all(is_server_stopped_error)
             || confirmed_at.is_none_or(|at| at.elapsed() >= PAUSE_DURATION)
         {
             return Err(failures.swap_remove(0).context("the source may have accepted writes again"));
         } else if failures.len() == source.members().len() {
-            // The operator has probably stopped the source, but a broken network tunnel gives the same errors.
-            let what = format!(
-                "the source is unreachable. If it still runs, it accepts writes again within {} seconds, and they would not reach the \
-                 cluster{}",
-                PAUSE_DURATION.as_secs(),
-                if is_complete { ": stop the source now, unless you have" } else { "" }
-            );
-            ensure!(
-                options.accepts_unreachable_source,
-                "{what}. If it had stopped, dstore import --restore-deadlines ends the import. Otherwise run this command again, to \
-                 compare both sides"
-            );
-            report.record_doubt(DoubtKind::UnreachableSource, &what);
+            accept_unreachable_source(options, &report, is_complete)?;
             return Ok(false);
         } else {
             // Only some primaries are down: the operator is stopping them one by one, or one has failed and awaits failover.
@@ -83,6 +67,28 @@ pub(crate) fn await_cutover(
         report.check_interrupt()?;
         is_over |= operator.wants_next_step();
     }
+}
+
+/// Fails unless the operator takes a source that has become unreachable after the cutover for stopped.
+pub(crate) fn accept_unreachable_source(
+    options: &Options,
+    report: &ImportReport,
+    is_complete: bool,
+) -> anyhow::Result<()> {
+    // The operator has probably stopped the source, but a broken network tunnel gives the same errors.
+    let what = format!(
+        "the source is unreachable. If it still runs, it accepts writes again within {} seconds, and they would not reach the \
+                 cluster{}",
+        PAUSE_DURATION.as_secs(),
+        if is_complete { ": stop the source now, unless you have" } else { "" }
+    );
+    ensure!(
+        options.accepts_unreachable_source,
+        "{what}. If it had stopped, dstore import --restore-deadlines ends the import. Otherwise run this command again, to \
+                 compare both sides"
+    );
+    report.record_doubt(DoubtKind::UnreachableSource, &what);
+    Ok(())
 }
 
 /// Renews the write pause on every source primary, and fails if any of them may have accepted a write. On success, returns the errors from
@@ -154,7 +160,7 @@ fn inspect_server(
 
 /// Whether `error` shows that the server, or a network tunnel to it, has shut down. A timeout does not count, because a server that does
 /// not answer the import may still serve other clients.
-fn is_server_stopped_error(error: &anyhow::Error) -> bool {
+pub(crate) fn is_server_stopped_error(error: &anyhow::Error) -> bool {
     match error.root_cause().downcast_ref::<io::Error>() {
         Some(error) => matches!(error.kind(), ErrorKind::ConnectionRefused | ErrorKind::ConnectionReset),
         // A closed connection counts too: a proxy closes it when its server is down.

@@ -60,7 +60,10 @@ pub(crate) fn copy_module_aux_data(
     Ok(None)
 }
 
-fn apply_search_definitions(commands: Vec<Vec<Bytes>>, applier: &mut TransactionApplier) -> anyhow::Result<()> {
+pub(crate) fn apply_search_definitions(
+    commands: Vec<Vec<Bytes>>,
+    applier: &mut TransactionApplier,
+) -> anyhow::Result<()> {
     for definition in commands
         .into_iter()
         .filter_map(|args| definitions::translate_search_definition(&Command { database: 0, args, change: None }))

@@ -12,6 +12,7 @@
 //! | module | contents |
 //! |---|---|
 //! | `live`, `cutover`, `replay` | the steps of an import from a server, and from files (which `files` finds) |
+//! | `scan` | the import from a server that refuses replicas |
 //! | `primaries`, `layout`, `attach` | the servers of the source, which of them has a key, and a link to each |
 //! | `source`, `spool`, `upstream` | a replication link, and the queue on disk between it and the cluster |
 //! | `snapshot`, `value`, `load` | keys of the RDB: small ones restored as they are, large collections piece by piece |
@@ -21,7 +22,7 @@
 //! | `moves`, `slots` | the slots of a Redis Cluster whose keys need a comparison because they have moved |
 //! | `applier`, `checkpoint`, `presence` | execute each transaction exactly once, despite failures; allow one import at a time |
 //! | `deadlines`, `expiry` | postpone expiry times (*deadlines*), so that only the source expires keys; restore them at the end |
-//! | `unverified`, `verify`, `compare` | compare both sides while the source changes, and repair what differs |
+//! | `unverified`, `verify`, `compare`, `download` | compare both sides while the source changes, and repair what differs |
 //! | [`export`] | the opposite direction, from a cluster into a running server; it shares the comparison and the write pause too |
 //! | `counts` | the keys and changes that were read, but not loaded |
 //! | `overwrites`, `missing` | the cluster's own keys: count those that are overwritten; add only what it lacks |
@@ -43,6 +44,7 @@ mod cutover;
 mod databases;
 mod deadlines;
 mod definitions;
+mod download;
 mod expiry;
 pub mod export;
 mod files;
@@ -61,6 +63,7 @@ mod primaries;
 mod progress;
 mod replay;
 mod report;
+mod scan;
 mod series_links;
 mod shared;
 mod slots;

@@ -19,7 +19,7 @@
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
-use anyhow::{anyhow, ensure};
+use anyhow::{anyhow, bail, ensure};
 use dstore_resp_client::{FailedSide, RETRY_TIMEOUT, is_permanent_error};
 use dstore_transfer::command::Command;
 use dstore_transfer::key_set::SpillingKeySet;
@@ -34,10 +34,10 @@ use crate::follow::{POLL_INTERVAL, ReplicationFollower};
 use crate::options::Options;
 use crate::progress::{CappedListing, DoubtKind, ImportOperator, ImportPhase, ImportSummary};
 use crate::report::ImportReport;
-use crate::source::SourceServer;
+use crate::source::{PsyncRefused, ReplicationLink, SourceServer};
 use crate::verify::KeyVerificationRound;
 use crate::write_pause::{NO_PAUSE_MESSAGE, QUIET_TIME_MIN, STILL_WRITTEN_MESSAGE, WritePause, pause_server_writes};
-use crate::{attach, indexes, preflight};
+use crate::{attach, indexes, preflight, scan};
 
 /// With at most this many unverified keys left, the final comparison is short enough to run while writes are paused.
 const CUTOVER_UNVERIFIED_KEYS_MAX: u64 = 200;
@@ -76,6 +76,37 @@ pub(crate) fn run_live_import(
     let report = applier.report().clone();
     let mut sides = KeyComparer::new(server, options, applier.string_bytes_max())?;
     let denied_command = sides.source.find_map(preflight::find_denied_compare_command)?;
+    let pauses = options.pauses.unwrap_or(!sides.has_other_keys()?);
+    report_preflight_findings(&mut sides, pauses, &report)?;
+    if !options.scans {
+        let replicated = match denied_command {
+            // Without DUMP a replica cannot compare, so find out first whether the import would be one.
+            Some("DUMP") if options.compares => ReplicationLink::open(server, None, &options.directory).map(drop),
+            _ => Ok(()),
+        }
+        .and_then(|()| replicate(options, (sides, denied_command, pauses), applier, deadlines, operator));
+        match replicated {
+            Err(error) if error.is::<PsyncRefused>() && !applier.has_written() => {
+                report.print_message(&format!("{error:#}. Its keys are copied by SCAN"));
+            }
+            result => return result,
+        }
+    }
+    if let Some(command) = denied_command.filter(|command| *command != "DUMP") {
+        bail!("the source refuses {command}, which an import by SCAN needs");
+    }
+    scan::import_by_scan(options, server, pauses, applier, deadlines, operator)
+}
+
+/// Imports a server as its replica. `denied_command` is one that the comparison needs, and the source refuses.
+fn replicate(
+    options: &Options,
+    (mut sides, denied_command, pauses): (KeyComparer, Option<&str>, bool),
+    applier: &mut TransactionApplier,
+    deadlines: &ExpiryPostponer,
+    operator: &mut dyn ImportOperator,
+) -> anyhow::Result<ImportSummary> {
+    let report = applier.report().clone();
     if let Some(command) = denied_command {
         ensure!(!sides.source.is_cluster(), "the source refuses {command}, which the import of a Redis Cluster needs");
         ensure!(
@@ -88,8 +119,6 @@ pub(crate) fn run_live_import(
     if denied_command.is_some() {
         preflight::check_eviction_is_accepted(options, &mut sides.cluster, &report)?;
     }
-    let pauses = options.pauses.unwrap_or(!sides.has_other_keys()?);
-    report_preflight_findings(&mut sides, pauses, &report)?;
     let (follower, loaded_keys) = attach::start_replication(options, &mut sides.source, applier, deadlines, operator)?;
     let (extra, can_compare) = (SpillingKeySet::new(&options.directory)?, denied_command.is_none());
     let mut live = LiveImport { options, deadlines, operator, report, sides, follower, extra, can_compare, pauses };
@@ -135,6 +164,7 @@ pub(crate) fn copy_snapshot(
         "--existing prefer copies one snapshot, and would miss keys that move between the primaries of a Redis Cluster: import a dump \
          of each primary, taken while no slots move"
     );
+    ensure!(!options.scans, "--existing prefer needs one snapshot, which SCAN does not give");
     preflight::check_eviction_is_accepted(options, &mut sides.cluster, &report)?;
     let keys = attach::load_rdb_without_replicating(options, &mut sides.source, applier, deadlines, operator)?;
     report.record_doubt(DoubtKind::Snapshot, "what the source has accepted since the import began is not copied");

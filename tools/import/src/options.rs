@@ -41,6 +41,8 @@ pub struct Options {
     pub selection: Selection,
     /// Whether the switch pauses all writes of the source. By default it does, unless the source has keys that are not selected.
     pub pauses: Option<bool>,
+    /// Whether a server is read with SCAN even if it allows replicas.
+    pub scans: bool,
     /// The policy for selected keys that the cluster already has.
     pub existing: ExistingDataPolicy,
     /// Number of connections that load keys.

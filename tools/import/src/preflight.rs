@@ -42,7 +42,7 @@ pub(crate) fn replica_or_sentinel_warning(source: &mut Connection, pauses: bool)
     if let (Some(host), Some(port)) = (info_field(&info, "master_host"), info_field(&info, "master_port")) {
         return Ok(Some(format!(
             "the source is a replica, and cannot hold back the writes of its primary. For the switch, end this import and start it with \
-             the primary, {host}:{port}: it continues where it was"
+             the primary, {host}:{port}"
         )));
     }
     if !pauses {
@@ -80,11 +80,12 @@ pub(crate) fn cluster_clock_ahead_warning(
 /// Checks that the source permits the commands needed to compare its keys with the cluster's. Returns the name of the first denied command,
 /// or `None` if all are allowed.
 pub(crate) fn find_denied_compare_command(source: &mut Connection) -> anyhow::Result<Option<&'static str>> {
-    let mut needed =
-        vec![["SCAN", "0"], ["DUMP", CHECKPOINT_KEY], ["PTTL", CHECKPOINT_KEY], ["EXISTS", CHECKPOINT_KEY]];
+    let mut needed = vec![["SCAN", "0"], ["PTTL", CHECKPOINT_KEY], ["EXISTS", CHECKPOINT_KEY]];
     if source.fetch_key_counts_by_database()?.iter().any(|(database, _)| *database != 0) {
         needed.push(["SELECT", "0"]);
     }
+    // DUMP is the last, because an import by SCAN can do without it.
+    needed.push(["DUMP", CHECKPOINT_KEY]);
     for command in needed {
         if source.call_if_supported(&command)?.is_none() {
             return Ok(Some(command[0]));

@@ -130,6 +130,14 @@ impl ImportSummary {
     pub fn has_all_data(&self) -> bool {
         self.refused.count + self.different.count == 0
     }
+
+    /// The phase that shows this result while the operator moves the applications. `held` is the age of the pause, if there is one.
+    pub(crate) fn final_phase(&self, held: Option<Duration>) -> ImportPhase {
+        match (self.different.count, self.refused.count) {
+            (0, 0) => ImportPhase::Ready { held, lacks_users: self.missing_users.is_some() },
+            (different, refused) => ImportPhase::Incomplete { different, refused },
+        }
+    }
 }
 
 /// A reason for which the cluster may lack something that the import cannot check.

@@ -153,6 +153,11 @@ impl ImportReport {
         }
     }
 
+    /// Counts keys that were copied again because they had changed.
+    pub(crate) fn count_changed_keys(&self, count: usize) {
+        self.state().counts.last_change += count as u64;
+    }
+
     /// Returns how many of the source's commands and transactions the cluster has applied in full. A transaction counts as one.
     pub(crate) fn applied_change_count(&self) -> u64 {
         self.state().counts.applied_change_count()

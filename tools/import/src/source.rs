@@ -30,7 +30,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, bail};
 use dstore_resp::encode_request;
-use dstore_resp_client::{Client, Connection, Dial, Endpoint, Login, Stream};
+use dstore_resp_client::{Client, Connection, Dial, Endpoint, Login, Stream, is_permanent_error_reply};
 
 use crate::spool::{SpoolReader, SpoolWriter, create_spool};
 
@@ -323,6 +323,14 @@ impl ReplicationReceiver {
     }
 }
 
+/// The source will never accept the import as a replica.
+#[derive(Debug, thiserror::Error)]
+#[error("the source {address} does not allow replicas: {answer}")]
+pub(crate) struct PsyncRefused {
+    address: String,
+    answer: String,
+}
+
 /// The disk queue for the replication stream cannot be written.
 #[derive(Debug)]
 struct SpoolWriteError(std::io::Error);
@@ -366,7 +374,10 @@ fn psync_handshake(
         ["+FULLRESYNC", history, offset] => {
             ReplicationPosition { history: history.to_owned(), offset: offset.parse::<i64>()?.try_into()? }
         }
-        _ => bail!("the source {} does not allow replicas: {answer}", server.address),
+        _ if answer.strip_prefix('-').is_some_and(|error| is_permanent_error_reply(error.as_bytes())) => {
+            bail!(PsyncRefused { address: server.address.clone(), answer })
+        }
+        _ => bail!("the source {} takes no replica now: {answer}", server.address),
     };
     let announced = read_nonempty_line(&mut connection).with_context(context)?;
     let end = match announced.strip_prefix("$EOF:").filter(|delimiter| delimiter.len() == RDB_EOF_MARK_BYTES) {

@@ -13,31 +13,24 @@
 //! all vector sets.
 
 use std::collections::BTreeSet;
-use std::fs::File;
-use std::os::unix::fs::FileExt;
 use std::path::Path;
 use std::time::Duration;
 
-use anyhow::{Context, ensure};
 use bytes::Bytes;
-use dstore_rdb::{FileReader, Kind, TimeSeriesValue};
+use dstore_rdb::Kind;
 use dstore_resp::hash_slot;
-use dstore_transfer::command::{Command, Key};
-use dstore_transfer::compare::{FetchedValue, rdb_version_for_type};
+use dstore_resp_client::FailedSide;
+use dstore_resp_client::reply::unexpected_reply_error;
+use dstore_transfer::command::Key;
 use dstore_transfer::key_set::{KEYS_PER_READ_BATCH, SpillingKeySet};
 
 use crate::applier::CHECKPOINT_KEY;
 use crate::compare::{KeyComparer, KeyComparisonResult, KeyDifference};
 use crate::deadlines::ExpiryPostponer;
+use crate::download::Download;
 use crate::follow::ReplicationFollower;
 use crate::moves::SlotMigrations;
 use crate::progress::{CappedListing, DoubtKind, ImportOperator, ImportPhase};
-use crate::series_links::add_links;
-use crate::snapshot::READ_CHUNK_BYTES;
-use crate::value::PendingRdbValue;
-
-/// The beginning of a payload that tells its type, with the id of a module.
-const MODULE_TYPE_BYTES: usize = 10;
 
 /// One round of comparing the source with the cluster and repairing differences, over the unverified keys or over all keys.
 pub(crate) struct KeyVerificationRound<'r, 'a> {
@@ -191,66 +184,18 @@ impl KeyVerificationRound<'_, '_> {
             return Ok(Vec::new());
         }
         let names: Vec<Bytes> = wanted.iter().map(|difference| difference.key.name.clone()).collect();
-        let file = tempfile::tempfile_in(self.directory)
-            .with_context(|| format!("cannot write to {}", self.directory.display()))?;
-        let mut fetched = self.sides.download_source_values(database, &names, &file)?;
-        let mut reopenings = Vec::new();
-        for (difference, fetched) in wanted.iter().zip(&mut fetched) {
-            let linked = self.link_series(&difference.key, fetched, &file);
-            reopenings.push(linked.with_context(|| format!("the key {}", difference.key))?);
+        let Download { file, values } = Download::new(self.sides, database, &names, self.directory)?;
+        if let Some(refusal) = values.iter().find_map(|value| value.fetched.refusal.as_ref()) {
+            return Err(unexpected_reply_error(refusal).context(FailedSide::Source));
         }
         let keys =
             self.follower.catch_up_and_filter_unchanged(&self.sides.source.fetch_replication_offsets()?, keys)?;
-        let copies = wanted.into_iter().zip(fetched).zip(reopenings);
-        for ((difference, fetched), reopening) in copies.filter(|((found, _), _)| keys.contains(&found.key)) {
-            self.recopy_key(difference, fetched, &file).with_context(|| format!("the key {}", difference.key))?;
-            reopening.map_or(Ok(()), |command| self.follower.applier().queue_command(command))?;
+        let applier = self.follower.applier();
+        for value in values.iter().filter(|value| keys.contains(&value.key)) {
+            let commands = value.write(&file, applier, self.deadlines, self.directory)?;
+            commands.into_iter().try_for_each(|command| applier.queue_command(command))?;
         }
-        self.follower.applier().flush()?;
+        applier.flush()?;
         Ok(keys.into_iter().map(|key| key.name).collect())
-    }
-
-    /// If a fetched value is a time series, replaces it in the file by one [with its links](add_links). Returns the command that must follow it.
-    fn link_series(&mut self, key: &Key, fetched: &mut FetchedValue, file: &File) -> anyhow::Result<Option<Command>> {
-        let (start, len) = (fetched.span.start, usize::try_from(fetched.span.end - fetched.span.start)?);
-        let mut payload = vec![0; len.min(MODULE_TYPE_BYTES)];
-        file.read_exact_at(&mut payload, start)?;
-        if !TimeSeriesValue::is_value(&payload) {
-            return Ok(None);
-        }
-        let Some(info) = self.sides.describe_source_series(key)? else { return Ok(None) };
-        payload.resize(len, 0);
-        file.read_exact_at(&mut payload, start)?;
-        let ((payload, reopening), end) = (add_links(key, &payload, &info)?, file.metadata()?.len());
-        file.write_all_at(&payload, end)?;
-        fetched.span = end..end + payload.len() as u64;
-        Ok(reopening)
-    }
-
-    fn recopy_key(&mut self, difference: &KeyDifference, fetched: FetchedValue, file: &File) -> anyhow::Result<()> {
-        let (key, applier, FetchedValue { mut span, deadline_ms }) =
-            (&difference.key, self.follower.applier(), fetched);
-        let Some(kind) = difference.kind.filter(|_| !span.is_empty()) else {
-            return applier.queue_command(key.build_command("DEL", &[]));
-        };
-        let mut read = |bytes_max: usize| {
-            ensure!(!span.is_empty(), "its value is cut off");
-            let mut chunk = vec![0; (span.end - span.start).min(bytes_max as u64) as usize];
-            file.read_exact_at(&mut chunk, span.start)?;
-            span.start += chunk.len() as u64;
-            Ok(chunk)
-        };
-        let type_number = read(1)?;
-        let version = rdb_version_for_type(type_number[0]);
-        let mut reader = FileReader::of_value(version, &type_number, applier.string_bytes_max())?;
-        *reader.value_bytes() = type_number;
-        let value =
-            PendingRdbValue { key, deadline_ms, version, kind, deadlines: self.deadlines, directory: self.directory };
-        let restore = value.convert_to_write_commands(
-            &mut reader,
-            &mut |reader| read(READ_CHUNK_BYTES).map(|chunk| reader.feed(&chunk)),
-            applier,
-        )?;
-        restore.map_or(Ok(()), |command| applier.queue_command(command))
     }
 }

@@ -31,8 +31,11 @@ pub enum LoggedChange {
 /// A callback that receives changes.
 pub type ChangeSink<'a> = dyn FnMut(LoggedChange) + 'a;
 
-/// The logs of a cluster.
+/// The logs of a cluster, or the keyspace events of a server.
 pub trait ChangeLog: Send {
+    /// What messages call it.
+    fn name(&self) -> &'static str;
+
     /// Passes on each change that was acknowledged before this call, and after the first call that succeeded. A change is passed on once.
     ///
     /// # Errors

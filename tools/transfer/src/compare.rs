@@ -9,10 +9,10 @@ use std::ops::Range;
 
 use anyhow::Context;
 use bytes::Bytes;
-use dstore_rdb::{ArrayReader, Element, Event, FileReader, Kind, RdbError, VectorSetReader};
+use dstore_rdb::{ArrayReader, Element, Event, FileReader, Kind, REDIS_VERSION_MAX, RdbError, VectorSetReader};
 use dstore_resp::Reply;
 use dstore_resp_client::reply::{parse_integer, parse_string, parse_strings, unexpected_reply_error};
-use dstore_resp_client::{Client, Connection, Unusable, is_redirect, source_time_ms};
+use dstore_resp_client::{Client, Connection, Unusable, is_permanent_error_reply, is_redirect, source_time_ms};
 
 use crate::command::Key;
 use crate::digest::Digest;
@@ -57,6 +57,8 @@ impl KeyReadBatch<'_> {
 pub struct FetchedValue {
     /// Where the value's DUMP payload is in the scratch file. Empty if the source does not have the key.
     pub span: Range<u64>,
+    /// The server's error reply, if it refuses DUMP for this key. `span` is empty then.
+    pub refusal: Option<Reply>,
     /// The key's expiry time, if it has one.
     pub deadline_ms: Option<i64>,
 }
@@ -74,7 +76,8 @@ pub struct KeyDigest {
     deadline_ms: Option<i64>,
     /// The server's error reply, if DUMP failed for this key.
     pub refusal: Option<Reply>,
-    has_unsaved_attributes: bool,
+    /// Why the server cannot give the whole value, if it cannot.
+    obstacle: Option<&'static str>,
 }
 
 /// Downloads the DUMP payloads of keys into `file`. None for each key that is redirected.
@@ -93,7 +96,12 @@ pub fn download_dumps(
         match (other, deadline) {
             (Some(other), _) if is_redirect(&other) => Ok(None),
             (None | Some(Reply::Null), ExpiryReply::Redirected) => Ok(None),
-            (None | Some(Reply::Null), ExpiryReply::Read(deadline_ms)) => Ok(Some(FetchedValue { span, deadline_ms })),
+            (None | Some(Reply::Null), ExpiryReply::Read(deadline_ms)) => {
+                Ok(Some(FetchedValue { span, deadline_ms, refusal: None }))
+            }
+            (Some(Reply::Error(text)), ExpiryReply::Read(deadline_ms)) if is_permanent_error_reply(&text) => {
+                Ok(Some(FetchedValue { span, deadline_ms, refusal: Some(Reply::Error(text)) }))
+            }
             (Some(other), _) => Err(unexpected_reply_error(&other)),
         }
     };
@@ -137,7 +145,13 @@ pub fn read_cluster_digests(
 impl KeyDigest {
     /// Joins the digest of a value and the expiry time of its key.
     pub fn new(digest: Digest, deadline_ms: Option<i64>) -> KeyDigest {
-        KeyDigest { digest, deadline_ms, refusal: None, has_unsaved_attributes: false }
+        KeyDigest { digest, deadline_ms, refusal: None, obstacle: None }
+    }
+
+    /// Marks the value as one that differs from every copy, for this reason.
+    pub fn set_unreadable(&mut self, why: &'static str) {
+        self.obstacle = Some(why);
+        self.digest.set_unreadable();
     }
 
     /// The key's type. None if it is missing, or has expired by `time_ms`.
@@ -154,7 +168,7 @@ impl KeyDigest {
         };
         match (self.kind_if_unexpired_at(time_ms), ours.kind_if_unexpired_at(time_ms)) {
             (None, None) => None,
-            (Some(_), _) if self.has_unsaved_attributes => Some(UNSAVED_VECTOR_ATTRS_MESSAGE),
+            (Some(_), _) if self.obstacle.is_some() => self.obstacle,
             (Some(Kind::Module), _) => Some("the cluster has no values of its type"),
             (Some(_), None) => Some("missing in the cluster"),
             (None, Some(_)) => Some("only in the cluster"),
@@ -171,8 +185,13 @@ impl KeyDigest {
 /// Chooses the RDB version with which to decode a DUMP payload, from the payload's type byte. A streaming decoder cannot use the real
 /// version, which comes only at the end of the payload.
 pub fn rdb_version_for_type(type_number: u8) -> u16 {
-    // Only Valkey (RDB version 80) writes type 22, a hash with field expiry.
-    if type_number == 22 { 80 } else { 14 }
+    match type_number {
+        // Only Valkey (RDB version 80) writes type 22, a hash with field expiry.
+        22 => 80,
+        // Nodes of the previous release restore no later version than that of Redis 8.8.
+        ..=28 => 14,
+        _ => REDIS_VERSION_MAX,
+    }
 }
 
 /// Pipelines the requests for the expiry times and DUMP payloads of keys, and returns the expiry times. The caller must then read the DUMP
@@ -226,7 +245,7 @@ pub fn read_key_digests(
                 digest,
                 deadline_ms: deadline_ms.map(deadline),
                 refusal: other.filter(|reply| *reply != Reply::Null),
-                has_unsaved_attributes: false,
+                obstacle: None,
             }),
             _ => None,
         });
@@ -268,8 +287,7 @@ pub fn mark_incomplete_vector_dumps(
         lookup.skip_asking_reply(client)?;
         // Ignore an error reply. Either the key has changed and will be compared again, or the ACL user may not run VSIM.
         if matches!(parse_strings(&client.read_reply()?).as_deref(), Ok([_, attributes]) if !attributes.is_empty()) {
-            seen.has_unsaved_attributes = true;
-            seen.digest.set_unreadable();
+            seen.set_unreadable(UNSAVED_VECTOR_ATTRS_MESSAGE);
         }
     }
     Ok(())

@@ -13,6 +13,7 @@ mod files;
 mod indexes;
 mod redis_cluster;
 mod round_trip;
+mod scan;
 mod selection;
 mod sources;
 mod switch;

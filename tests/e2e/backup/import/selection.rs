@@ -11,7 +11,7 @@ fn sorted_keys(address: SocketAddr, database: u8) -> String {
 }
 
 /// Takes the steps of a switch without a pause, up to `ready`.
-fn stop_writers(tool: &mut Import) {
+pub(super) fn stop_writers(tool: &mut Import) {
     tool.go_on();
     tool.wait_for("stop the writers");
     tool.go_on();

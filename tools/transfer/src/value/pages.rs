@@ -1,4 +1,4 @@
-//! [`PageReader`]: reads a value from the cluster page by page, if the value is too large for one reply.
+//! [`PageReader`]: reads a value page by page with ordinary commands, if it is too large for one reply, or the server has no DUMP for it.
 
 use std::path::Path;
 
@@ -52,6 +52,8 @@ pub struct PageReader<'a> {
     /// The cursor of HSCAN, SSCAN or ZSCAN; none after the last page.
     cursor: Option<Bytes>,
     pub(crate) losses: CopyLosses,
+    /// Whether the server may print a value in another way than DSTORE does.
+    pub(crate) is_foreign: bool,
 }
 
 /// The parts of a value that no page shows, and that its copy therefore lacks.
@@ -83,12 +85,33 @@ pub(crate) fn index_range_command(key: &Key, name: &str, from: usize, count: usi
 impl<'a> PageReader<'a> {
     /// A reader at the start of the value of `key`.
     pub fn new(cluster: &'a mut dyn PageSource, key: &'a Key) -> PageReader<'a> {
-        PageReader { cluster, key, count: 16, cursor: Some("0".into()), losses: CopyLosses::default() }
+        PageReader {
+            cluster,
+            key,
+            count: 16,
+            cursor: Some("0".into()),
+            losses: CopyLosses::default(),
+            is_foreign: false,
+        }
+    }
+
+    /// The same for a server that need not be DSTORE.
+    pub fn of_any_server(server: &'a mut dyn PageSource, key: &'a Key) -> PageReader<'a> {
+        PageReader { is_foreign: true, ..PageReader::new(server, key) }
     }
 
     /// Runs a command whose reply needs no pagination.
     pub fn run_unpaged_command(&mut self, command: &Command) -> anyhow::Result<Reply> {
         self.cluster.call(command)
+    }
+
+    /// Runs a command that came with a later version of Redis. None if the server does not know it.
+    pub(crate) fn run_if_known(&mut self, command: &Command) -> anyhow::Result<Option<Reply>> {
+        match self.cluster.call_unchecked(command)? {
+            Reply::Error(text) if text.starts_with(b"ERR unknown command") => Ok(None),
+            Reply::Error(_) => self.cluster.call(command).map(Some),
+            reply => Ok(Some(reply)),
+        }
     }
 
     /// Reads the next page with the command that `ask` builds for a page size. Halves the page size after each error reply.
@@ -151,7 +174,7 @@ impl<'a> PageReader<'a> {
         match head::Kind::ALL.iter().find(|kind| name == kind.name()) {
             Some(kind) => (types::transfer_ops_for(*kind).copy_pages)(&mut self, key, to)?,
             None if name == "none" => {}
-            None => bail!(Unusable::new("this version of dstore does not know its type")),
+            None => bail!(Unusable(format!("this version of dstore does not know its type, {}", name.escape_ascii()))),
         }
         Ok(self.losses)
     }

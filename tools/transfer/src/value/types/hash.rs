@@ -2,6 +2,7 @@
 
 use bytes::Bytes;
 use dstore_rdb::{Element, Kind};
+use dstore_resp::Reply;
 use dstore_resp_client::reply::{parse_array, parse_integer};
 
 use super::ValueTypeTransferOps;
@@ -22,7 +23,9 @@ pub(super) const TRANSFER_OPS: ValueTypeTransferOps = ValueTypeTransferOps {
 
 fn read_elements(pages: &mut PageReader<'_>, key: &Key, sink: &mut ElementSink<'_>) -> anyhow::Result<()> {
     while let Some(pairs) = pages.next_scan_page("HSCAN")? {
-        let deadlines = pages.run_unpaged_command(&field_expiry_command(key, &pairs))?;
+        // A server without HPEXPIRETIME has no fields that expire.
+        let none = || Reply::Array(vec![Reply::Integer(-1); pairs.len() / 2]);
+        let deadlines = pages.run_if_known(&field_expiry_command(key, &pairs))?.unwrap_or_else(none);
         for (pair, deadline) in pairs.as_chunks::<2>().0.iter().zip(parse_array(&deadlines)?) {
             // HPEXPIRETIME returns -1 for a field without a TTL, and -2 for a field that has expired since the HSCAN.
             let deadline_ms = Some(parse_integer(deadline)?).filter(|ms| *ms != -1).map(|ms| ms.max(1).cast_unsigned());

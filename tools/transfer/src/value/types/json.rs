@@ -1,7 +1,8 @@
 //! JSON documents, which are compared and written as their text.
 
-use dstore_json::{Unlimited, text_of_cbor};
+use dstore_json::{Unlimited, Value, text_of_cbor};
 use dstore_rdb::{json_cbor, json_text, may_be_json};
+use dstore_resp_client::Unusable;
 use dstore_resp_client::reply::parse_string;
 
 use super::ValueTypeTransferOps;
@@ -45,5 +46,11 @@ fn decode_document(value: &[u8], string_bytes_max: usize) -> ModuleDecodeResult 
 
 fn read_document(pages: &mut PageReader<'_>, key: &Key) -> anyhow::Result<Document> {
     let text = parse_string(&pages.run_unpaged_command(&key.build_command("JSON.GET", &[]))?)?;
-    Ok(Document(text.into()))
+    if !pages.is_foreign {
+        return Ok(Document(text.into()));
+    }
+    // Kvrocks prints `1e+30` where DSTORE prints `1e30`.
+    Ok(Document(
+        Value::parse(&text, &Unlimited).map_err(|_| Unusable::new("its JSON is invalid or too deep"))?.to_text(),
+    ))
 }

@@ -127,15 +127,18 @@ fn read_elements(pages: &mut PageReader<'_>, key: &Key, sink: &mut ElementSink<'
     for (position, group) in parse_array(&groups)?.iter().enumerate() {
         released.extend(read_group(pages, key, group, sink)?.into_iter().map(|id| (position, id)));
     }
-    let number = |name| find_named_field(&about, name).and_then(parse_integer).map(i64::cast_unsigned);
-    pages.losses.has_idempotent_ids = number("iids-tracked")? > 0;
+    // Only a server with idempotent XADD has these fields.
+    let number = |name, default| {
+        find_named_field(&about, name).map_or(Ok(default), |reply| parse_integer(reply).map(i64::cast_unsigned))
+    };
+    pages.losses.has_idempotent_ids = number("iids-tracked", 0)? > 0;
     Ok(StreamExtras {
         released,
-        duration_s: number("idmp-duration")?,
-        messages_max: number("idmp-maxsize")?,
+        duration_s: number("idmp-duration", DEFAULT_IDMP_DURATION_S)?,
+        messages_max: number("idmp-maxsize", DEFAULT_IDMP_MESSAGES_MAX)?,
         producers: Vec::new(),
-        added: number("iids-added")?,
-        duplicates: number("iids-duplicates")?,
+        added: number("iids-added", 0)?,
+        duplicates: number("iids-duplicates", 0)?,
     })
 }
 
@@ -166,7 +169,7 @@ fn read_group(
     for row in parse_array(&pages.run_unpaged_command(&ask)?)? {
         let consumer = consumers.entry(parse_string(find_named_field(row, "name")?)?).or_default();
         consumer.seen_ms = time_of(find_named_field(row, "idle")?)?;
-        consumer.active_ms = time_of(find_named_field(row, "inactive")?)?;
+        consumer.active_ms = find_named_field(row, "inactive").map_or(Ok(consumer.seen_ms), time_of)?;
     }
     for_each_row_by_stream_id(
         pages,
@@ -213,7 +216,9 @@ fn for_each_row_by_stream_id<const N: usize>(
             let row: &[Reply; N] = parse_array(row)?.try_into()?;
             let id = parse_stream_id(&row[0])?;
             visit(id, row)?;
-            from = format!("({id}");
+            // Not every server knows exclusive ranges.
+            let Some(next) = u128::from_be_bytes(id.to_bytes()).checked_add(1) else { return Ok(()) };
+            from = format!("{}-{}", next >> 64, next as u64);
         }
     }
     Ok(())
