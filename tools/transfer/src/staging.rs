@@ -5,9 +5,10 @@
 //! lost, the attempt is given up. The next attempt uses another name, so no late command can reach the new key.
 
 use std::hash::{BuildHasher, RandomState};
+use std::sync::LazyLock;
 
 use anyhow::bail;
-use dstore_resp::Reply;
+use dstore_resp::{HASH_SLOTS, Reply, hash_slot};
 use dstore_resp_client::Connection;
 
 use crate::command::{Command, Key};
@@ -58,6 +59,22 @@ pub fn refuse_if_oversized(command: &Command, value_bytes_max: usize) -> Option<
     })
 }
 
+/// A hash tag for the slot of a key, because some servers rename only within a slot. The key's name cannot serve, since it may contain `}`.
+fn tag_for_slot_of(name: &[u8]) -> u32 {
+    static TAGS: LazyLock<Vec<u32>> = LazyLock::new(|| {
+        let (mut tags, mut missing, mut tag) = (vec![0; HASH_SLOTS.into()], HASH_SLOTS, 0_u32);
+        while missing > 0 {
+            tag += 1;
+            let known = &mut tags[usize::from(hash_slot(tag.to_string().as_bytes()))];
+            if *known == 0 {
+                (*known, missing) = (tag, missing - 1);
+            }
+        }
+        tags
+    });
+    TAGS[usize::from(hash_slot(name))]
+}
+
 impl<'a> StagedWrite<'a> {
     /// Chooses a temporary name that begins with `prefix`. Nothing is written yet.
     pub fn new(
@@ -66,7 +83,11 @@ impl<'a> StagedWrite<'a> {
         to: RenameDestination<'a>,
         check_interrupt: &'a dyn Fn() -> anyhow::Result<()>,
     ) -> StagedWrite<'a> {
-        let name = format!("{prefix}{:016x}", RandomState::new().hash_one(std::process::id()));
+        let name = format!(
+            "{prefix}{:016x}{{{}}}",
+            RandomState::new().hash_one(std::process::id()),
+            tag_for_slot_of(&to.key.name)
+        );
         let temporary = Key { database: to.key.database, name: name.into() };
         StagedWrite {
             cluster,

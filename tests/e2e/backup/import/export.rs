@@ -43,7 +43,7 @@ fn follow(cluster: &Cluster, target: SocketAddr) -> Import {
 }
 
 /// Waits until the target has all small keys that were written so far.
-fn wait_copied(source: SocketAddr, target: SocketAddr) {
+pub(super) fn wait_copied(source: SocketAddr, target: SocketAddr) {
     // A round copies database 15 last. The first count may be copied before the logs of the other ranges are read.
     for _ in 0..2 {
         call(source, "SELECT 15; INCR copied");
@@ -69,7 +69,7 @@ pub(super) fn load_library(address: SocketAddr, name: &str, result: u32) {
 
 /// Relays connections to `server`. `hook` gets each piece of a request or a reply before it is passed on, so a test can act at an exact
 /// step of the export.
-fn relay(server: SocketAddr, hook: impl Fn(&mut [u8]) + Send + Sync + 'static) -> SocketAddr {
+pub(super) fn relay(server: SocketAddr, hook: impl Fn(&mut [u8]) + Send + Sync + 'static) -> SocketAddr {
     let (listener, hook) = (TcpListener::bind("127.0.0.1:0").unwrap(), Arc::new(hook));
     let address = listener.local_addr().unwrap();
     thread::spawn(move || {
@@ -91,7 +91,7 @@ fn relay(server: SocketAddr, hook: impl Fn(&mut [u8]) + Send + Sync + 'static) -
     address
 }
 
-fn find(bytes: &[u8], text: &str) -> Option<usize> {
+pub(super) fn find(bytes: &[u8], text: &str) -> Option<usize> {
     bytes.windows(text.len()).position(|window| window == text.as_bytes())
 }
 

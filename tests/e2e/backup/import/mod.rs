@@ -17,6 +17,7 @@ mod scan;
 mod selection;
 mod sources;
 mod switch;
+mod targets;
 mod users;
 mod vector_sets;
 

@@ -80,6 +80,7 @@ pub fn export(
         mirror.follow_until_next_step()?;
     }
     let missing_users = preflight::find_missing_users(&mut mirror.sides.cluster, &mut mirror.sides.target)?;
+    let lacks_receipts = preflight::would_lose_receipts(&mut mirror.sides.cluster, &mirror.sides.capabilities)?;
     let summary = if options.follows {
         cutover::switch(options, &mut mirror)?
     } else {
@@ -87,5 +88,5 @@ pub fn export(
         mirror.verify_without_pause()?
     };
     let has_downgraded_streams = mirror.sides.capabilities.has_downgraded_streams();
-    Ok(LiveExportSummary { missing_users, has_downgraded_streams, ..summary })
+    Ok(LiveExportSummary { missing_users, lacks_receipts, has_downgraded_streams, ..summary })
 }

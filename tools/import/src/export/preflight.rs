@@ -74,6 +74,9 @@ pub(super) fn check_and_warn(
     }
     let mut lines = describe_missing_features(cluster, capabilities, selection)?;
     lines.extend(find_missing_users(cluster, target)?);
+    if would_lose_receipts(cluster, capabilities)? {
+        lines.push("not copied: the receipts of KV.ONCE. The target executes a repeated request again".to_owned());
+    }
     for name in ["notify-keyspace-events", "maxmemory-policy"] {
         if let Some((ours, _)) =
             cluster.config_get(name)?.zip(target.config_get(name)?).filter(|(one, other)| one != other)
@@ -219,6 +222,12 @@ pub(super) fn find_missing_users(cluster: &mut Connection, target: &mut Connecti
     let names = Vec::from_iter(missing.iter().take(USERS_SHOWN_MAX).map(|name| format_key_name(name))).join(", ");
     let message = format!("not copied: {} ACL users ({names}). Create them in the target from ACL LIST", missing.len());
     Ok((!missing.is_empty()).then_some(message))
+}
+
+/// Whether the cluster has receipts of KV.ONCE, and the target would accept repeats of their requests.
+pub(super) fn would_lose_receipts(cluster: &mut Connection, capabilities: &TargetCapabilities) -> anyhow::Result<bool> {
+    Ok(capabilities.is_dstore
+        && info_field(&cluster.info("stats")?, "dstore_receipts").is_some_and(|count| count != "0"))
 }
 
 fn memory_warning(target: &mut Connection) -> anyhow::Result<Option<String>> {

@@ -85,6 +85,8 @@ pub struct LiveExportSummary {
     pub written_meanwhile: CappedListing,
     /// A message about the users that the target lacks, or may lack. An export never copies users.
     pub missing_users: Option<String>,
+    /// Whether the target is a DSTORE, and lacks receipts of KV.ONCE that the cluster has. No command can write them.
+    pub lacks_receipts: bool,
     /// Whether a stream has lost the ids of idempotent XADDs, or the marks of XNACK.
     pub has_downgraded_streams: bool,
     /// Whether the cluster has refused to disconnect its clients, so that it executes their waiting writes when the pause ends.

@@ -92,6 +92,10 @@ pub(super) struct LiveExportArgs {
     #[arg(long)]
     skip_users: bool,
 
+    /// Accept that another DSTORE lacks the receipts of KV.ONCE, and would execute a repeated request again
+    #[arg(long)]
+    skip_receipts: bool,
+
     /// Directory for large values and the names of changed keys [default: the one for temporary files]
     #[arg(long, value_name = "DIR")]
     work_dir: Option<PathBuf>,
@@ -143,6 +147,13 @@ impl LiveExportArgs {
                 "ACL users of the cluster are not copied, as named above",
                 "--skip-users",
                 self.skip_users,
+            );
+        }
+        if summary.lacks_receipts {
+            outcome.lacks_unless_accepted(
+                "the receipts of KV.ONCE are not copied",
+                "--skip-receipts",
+                self.skip_receipts,
             );
         }
         if summary.keeps_waiting_writes {
