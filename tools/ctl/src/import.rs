@@ -109,6 +109,10 @@ struct AcceptedLosses {
     /// Accept that the cluster lacks ACL users of the source, or that the source refuses to list them
     #[arg(long)]
     skip_users: bool,
+
+    /// Accept that the cluster lacks settings of the source's modules, or that the source refuses to show them
+    #[arg(long)]
+    skip_settings: bool,
 }
 
 #[derive(Clone, Copy, ValueEnum)]
@@ -205,6 +209,7 @@ impl AcceptedLosses {
                 DoubtKind::Outdated => ("--allow-outdated", self.allow_outdated),
                 DoubtKind::Eviction => ("--allow-eviction", self.allow_eviction),
                 DoubtKind::UnreachableSource => ("--allow-unreachable-source", self.allow_unreachable_source),
+                DoubtKind::Settings => ("--skip-settings", self.skip_settings),
                 DoubtKind::Snapshot => ("--existing prefer", true),
             };
             outcome.lacks_unless_accepted(what, flag, is_given);

@@ -272,6 +272,11 @@ impl TransactionApplier {
         )
     }
 
+    /// Whether the cluster has no keys, selected or not.
+    pub(crate) fn is_cluster_empty(&mut self) -> anyhow::Result<bool> {
+        Ok(!self.cluster_has_keys(KeyspaceScan::of_cluster(&Selection::default()))?)
+    }
+
     /// Whether a scan of the cluster finds any key other than the checkpoint key. That key does not count, because an import that was interrupted right
     /// after its start may have left it in an otherwise empty cluster.
     fn cluster_has_keys(&mut self, mut scan: KeyspaceScan) -> anyhow::Result<bool> {

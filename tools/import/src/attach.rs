@@ -25,6 +25,7 @@ use crate::moves::SlotMigrations;
 use crate::options::{ExistingDataPolicy, Options};
 use crate::primaries::{Primaries, Primary};
 use crate::progress::{ImportOperator, ImportPhase, RdbLoadProgress};
+use crate::settings::copy_settings;
 use crate::snapshot::load_rdb_snapshot;
 use crate::source::{
     PsyncReply, RDB_EOF_MARK_BYTES, RdbTransferEnd, ReplicationLink, ReplicationPosition, SourceServer,
@@ -121,6 +122,7 @@ pub(crate) fn start_replication<'a>(
     let mut links = ReplicationLinks { unused, ..ReplicationLinks::default() };
     links.open(source, options, applier.string_bytes_max())?;
     if let Some(earlier) = earlier.filter(|_| links.can_resume_import()) {
+        copy_settings(source, applier)?;
         return Ok((resume_replication(&earlier, links, options, source, applier, deadlines, operator)?, None));
     }
     check_not_cut_over(applier.checkpoint_state())?;
@@ -128,6 +130,7 @@ pub(crate) fn start_replication<'a>(
     let mut links = ReplicationLinks { transfers: links.transfers, ..ReplicationLinks::default() };
     links.open(source, options, applier.string_bytes_max())?;
     applier.begin_import(options)?;
+    copy_settings(source, applier)?;
     deadlines.set_postponing(true);
     if was_interrupted && applier.keeps_existing_keys() {
         deadlines.set_postponed_expiry_kinds(PostponedExpiryKinds::KeysAndFields);
@@ -151,6 +154,7 @@ pub(crate) fn load_rdb_without_replicating(
     operator: &mut dyn ImportOperator,
 ) -> anyhow::Result<u64> {
     applier.begin_import(options)?;
+    copy_settings(source, applier)?;
     operator.show(&ImportPhase::Waiting);
     let (mut links, mut progress) = (ReplicationLinks::default(), RdbLoadProgress::default());
     links.open(source, options, applier.string_bytes_max())?;

@@ -26,6 +26,7 @@
 //! | [`export`] | the opposite direction, from a cluster into a running server; it shares the comparison and the write pause too |
 //! | `counts` | the keys and changes that were read, but not loaded |
 //! | `overwrites`, `missing` | the cluster's own keys: count those that are overwritten; add only what it lacks |
+//! | `settings` | the settings of modules, and whether CLUSTER answers |
 //! | `shared` | keep an import of selected keys away from the libraries and indexes of other applications |
 //! | `collector` | collect the names of changed keys, on a thread of its own |
 //! | `databases` | add the databases that the cluster lacks |
@@ -65,6 +66,7 @@ mod replay;
 mod report;
 mod scan;
 mod series_links;
+mod settings;
 mod shared;
 mod slots;
 mod snapshot;

@@ -2,9 +2,7 @@
 
 use anyhow::{Context, ensure};
 use dstore_resp::{DATABASES, DatabaseCount};
-use dstore_resp_client::reply::{
-    find_named_field, parse_array, parse_integer, parse_number, parse_string, parse_strings,
-};
+use dstore_resp_client::reply::{find_named_field, parse_integer, parse_number, parse_string, parse_strings};
 use dstore_resp_client::{Connection, cluster_time_ms, info_field, source_time_ms};
 use dstore_transfer::command::{Command, format_key_name};
 
@@ -13,9 +11,8 @@ use crate::options::Options;
 use crate::progress::DoubtKind;
 use crate::report::ImportReport;
 
-/// Settings that change what the same commands do.
-const COMPARED_SETTINGS: &str = "notify-keyspace-events maxmemory-policy bf-error-rate bf-initial-size bf-expansion-factor \
-    cf-initial-size cf-bucket-size cf-max-iterations cf-expansion-factor cf-max-expansions";
+/// Settings that change what the same commands do, and that the operator chooses for the cluster.
+const COMPARED_SETTINGS: [&str; 2] = ["notify-keyspace-events", "maxmemory-policy"];
 
 /// The channel on which Sentinels find each other, at every server that they watch.
 pub(crate) const SENTINEL_CHANNEL: &str = "__sentinel__:hello";
@@ -139,18 +136,6 @@ pub(crate) fn report_uncopied_scripts_and_config(
             "not copied: the cache of scripts. Clients get NOSCRIPT and load them again, as after a restart",
         );
     }
-    if info.contains("module:name=search") {
-        let dialect = |side: &mut Connection| {
-            let reply = side.call_if_supported(&["FT.CONFIG", "GET", "DEFAULT_DIALECT"])?;
-            anyhow::Ok(reply.and_then(|reply| parse_strings(parse_array(&reply).ok()?.first()?).ok()?.pop()))
-        };
-        if let Some((theirs, _)) = dialect(source)?.zip(dialect(cluster)?).filter(|(theirs, ours)| theirs != ours) {
-            report.print_message(&format!(
-                "not copied: the setting search-default-dialect, which is {} at the source",
-                format_key_name(&theirs)
-            ));
-        }
-    }
     let theirs = source.config_get("databases")?.and_then(|count| parse_number::<u64>(&count)).unwrap_or(0);
     if theirs > u64::from(DATABASES) && theirs > cluster.count_cluster_databases()? {
         report.print_message(&format!(
@@ -159,12 +144,9 @@ pub(crate) fn report_uncopied_scripts_and_config(
             theirs.min(DatabaseCount::MAX.get() as u64)
         ));
     }
-    // Servers print the same fraction with more or fewer zeros.
-    let is_same_number =
-        |one: &[u8], other: &[u8]| parse_number::<f64>(one).is_some_and(|one| parse_number(other) == Some(one));
-    for name in COMPARED_SETTINGS.split(' ') {
+    for name in COMPARED_SETTINGS {
         if let Some(value) = source.config_get(name)?
-            && cluster.config_get(name)?.is_some_and(|ours| ours != value && !is_same_number(&ours, &value))
+            && cluster.config_get(name)?.is_some_and(|ours| ours != value)
         {
             report.print_message(&format!(
                 "not copied: the setting {name}, which is \"{}\" at the source",

@@ -158,6 +158,8 @@ pub enum DoubtKind {
     Eviction,
     /// The source may still run, and accept writes.
     UnreachableSource,
+    /// The cluster may lack a setting of a module of the source.
+    Settings,
     /// The import has copied one snapshot of a server that may have accepted writes since.
     Snapshot,
 }

@@ -15,6 +15,7 @@ mod redis_cluster;
 mod round_trip;
 mod scan;
 mod selection;
+mod settings;
 mod sources;
 mod switch;
 mod targets;

@@ -111,5 +111,5 @@ fn all_primaries_of_a_redis_cluster_are_scanned() {
     import.wait_for("following");
     set(2);
     import.switch();
-    assert_eq!(call(cluster.address(0), "MGET a b c"), "2 2 2");
+    assert_eq!(call(cluster.address(0), "MGET a b c; CONFIG GET cluster-commands"), "2 2 2 cluster-commands yes");
 }

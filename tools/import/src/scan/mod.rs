@@ -37,6 +37,7 @@ use crate::options::Options;
 use crate::preflight;
 use crate::progress::{CappedListing, DoubtKind, ImportOperator, ImportPhase, ImportSummary, ReplicationProgress};
 use crate::report::ImportReport;
+use crate::settings::copy_settings;
 use crate::source::SourceServer;
 use crate::write_pause::{QUIET_TIME_MIN, STILL_WRITTEN_MESSAGE, WritePause};
 
@@ -125,6 +126,7 @@ pub(crate) fn import_by_scan(
     let changes = ChangeCollector::start(Box::new(events), &options.selection, &options.directory)?;
     let was_interrupted = applier.checkpoint_state().is_some();
     applier.begin_import(options)?;
+    copy_settings(&mut sides.source, applier)?;
     if applier.keeps_existing_keys() {
         report.record_doubt(
             DoubtKind::Outdated,

@@ -1,0 +1,137 @@
+//! Gives the cluster the settings on which the source's applications and data depend, before any key arrives.
+//!
+//! Settings hold for the whole cluster. So the import changes them only in a cluster without keys, and otherwise names those that differ.
+
+use bytes::Bytes;
+use dstore_resp::Reply;
+use dstore_resp_client::reply::{find_named_field, parse_array, parse_number, parse_string, parse_strings};
+use dstore_resp_client::{Connection, is_permanent_error};
+use dstore_transfer::command::format_key_name;
+
+use crate::applier::TransactionApplier;
+use crate::primaries::Primaries;
+use crate::progress::DoubtKind;
+
+/// The settings that change what the commands of a module do: the module, the name in CONFIG, and the name before Redis 8, if there was one.
+const MODULE_SETTINGS: [(&str, &str, &str); 21] = [
+    ("timeseries", "ts-retention-policy", "RETENTION_POLICY"),
+    ("timeseries", "ts-duplicate-policy", "DUPLICATE_POLICY"),
+    ("timeseries", "ts-ignore-max-time-diff", "IGNORE_MAX_TIME_DIFF"),
+    ("timeseries", "ts-ignore-max-val-diff", "IGNORE_MAX_VAL_DIFF"),
+    ("timeseries", "ts-compaction-policy", "COMPACTION_POLICY"),
+    ("timeseries", "ts-chunk-size-bytes", "CHUNK_SIZE_BYTES"),
+    ("timeseries", "ts-encoding", "ENCODING"),
+    ("bf", "bf-error-rate", "ERROR_RATE"),
+    ("bf", "bf-initial-size", "INITIAL_SIZE"),
+    ("bf", "bf-expansion-factor", ""),
+    ("bf", "cf-initial-size", ""),
+    ("bf", "cf-bucket-size", ""),
+    ("bf", "cf-max-iterations", ""),
+    ("bf", "cf-expansion-factor", ""),
+    ("bf", "cf-max-expansions", "CF_MAX_EXPANSIONS"),
+    ("search", "search-default-dialect", "DEFAULT_DIALECT"),
+    ("search", "search-default-scorer", "DEFAULT_SCORER"),
+    ("search", "search-bm25std-tanh-factor", "BM25STD_TANH_FACTOR"),
+    ("search", "search-min-prefix", "MINPREFIX"),
+    ("search", "search-max-search-results", "MAXSEARCHRESULTS"),
+    ("search", "search-max-aggregate-results", "MAXAGGREGATERESULTS"),
+];
+
+/// Copies or compares the settings. The cluster's selected keys must have been deleted by now, if they are to be.
+pub(crate) fn copy_settings(source: &mut Primaries, applier: &mut TransactionApplier) -> anyhow::Result<()> {
+    let (report, is_empty, is_single) = (applier.report().clone(), applier.is_cluster_empty()?, !source.is_cluster());
+    let (source, cluster) = (&mut source.members()[0].connection, applier.reader());
+    let lacks = |what: String| report.record_doubt(DoubtKind::Settings, &what);
+    let (settings, unreadable) = read_module_settings(source)?;
+    for module in unreadable {
+        lacks(format!(
+            "the settings of the module {module} are not copied: the source refuses CONFIG GET or MODULE LIST"
+        ));
+    }
+    for (name, value) in settings {
+        let shown = format!("the setting {name}, which is \"{}\" at the source", format_key_name(&value));
+        if cluster.config_get(name)?.is_some_and(|ours| is_same_value(&without_limit_as_minus_one(name, ours), &value))
+        {
+            continue;
+        } else if !is_empty {
+            lacks(format!("{shown}, is not copied, because the cluster has keys. Set it with CONFIG SET"));
+        } else if let Some(refusal) = try_config_set(cluster, name, &value)? {
+            lacks(format!("{shown}, is not copied: {refusal}"));
+        } else {
+            report.print_message(&format!("copied: {shown}"));
+        }
+    }
+    // Some programs name their keys differently if CLUSTER answers, and would not find those that they had.
+    if is_empty && is_single && cluster.config_get("cluster-commands")?.is_some_and(|value| value == "yes") {
+        report.print_message(&match try_config_set(cluster, "cluster-commands", b"no")? {
+            None => "set: cluster-commands no, so CLUSTER fails as at the source. For clients in cluster mode, run CONFIG SET cluster-commands yes".to_owned(),
+            Some(refusal) => format!("warning: CLUSTER answers here, unlike at the source. CONFIG SET cluster-commands no was refused: {refusal}"),
+        });
+    }
+    Ok(())
+}
+
+/// Returns the cluster's refusal, if any.
+fn try_config_set(cluster: &mut Connection, name: &str, value: &[u8]) -> anyhow::Result<Option<String>> {
+    match cluster.run_with_retries(0, |client| client.call(&[b"CONFIG", &b"SET"[..], name.as_bytes(), value])) {
+        Err(error) if is_permanent_error(&error) => Ok(Some(error.root_cause().to_string())),
+        set => set.map(|_| None),
+    }
+}
+
+/// The settings that the source shows, by their names in CONFIG; and its modules whose settings it does not show.
+type ModuleSettings = (Vec<(&'static str, Bytes)>, Vec<&'static str>);
+
+fn read_module_settings(source: &mut Connection) -> anyhow::Result<ModuleSettings> {
+    let (info, list) = (source.info("modules")?, source.call_if_supported(&["MODULE", "LIST"])?);
+    let (mut settings, mut unreadable) = (Vec::new(), Vec::new());
+    let has_config = source.call_if_supported(&["CONFIG", "GET", "databases"])?.is_some();
+    for rows in MODULE_SETTINGS.chunk_by(|one, other| one.0 == other.0) {
+        let (module, count) = (rows[0].0, settings.len());
+        let is_loaded = info.contains(&format!("module:name={module},"));
+        let arguments = list.as_ref().and_then(|list| find_module_arguments(list, module));
+        for &(_, name, old_name) in rows {
+            let mut value = if has_config { source.config_get(name)? } else { None };
+            if value.is_none() && is_loaded && module == "search" {
+                let reply = source.call_if_supported(&["FT.CONFIG", "GET", old_name])?;
+                value = reply.and_then(|reply| parse_strings(parse_array(&reply).ok()?.first()?).ok()?.pop());
+            }
+            let value = value.or_else(|| find_argument(arguments.as_deref()?, old_name));
+            settings.extend(value.map(|value| (name, without_limit_as_minus_one(name, value))));
+        }
+        // Since Redis 8, the arguments of a module are not all of its settings.
+        let has_only_arguments = arguments.is_some() && (has_config || is_before_redis_8(source)?);
+        if is_loaded && settings.len() == count && !has_only_arguments {
+            unreadable.push(module);
+        }
+    }
+    Ok((settings, unreadable))
+}
+
+fn is_before_redis_8(source: &mut Connection) -> anyhow::Result<bool> {
+    Ok(source.info("server")?.contains("redis_version:7."))
+}
+
+/// The arguments of a module's `loadmodule`, from the reply to MODULE LIST. That has them since Redis 7.
+fn find_module_arguments(list: &Reply, module: &str) -> Option<Vec<Bytes>> {
+    let is_wanted =
+        |entry: &&Reply| find_named_field(entry, "name").and_then(parse_string).is_ok_and(|name| name == module);
+    find_named_field(parse_array(list).ok()?.iter().find(is_wanted)?, "args").and_then(parse_strings).ok()
+}
+
+fn find_argument(arguments: &[Bytes], name: &str) -> Option<Bytes> {
+    let at =
+        arguments.iter().position(|argument| !name.is_empty() && argument.eq_ignore_ascii_case(name.as_bytes()))?;
+    arguments.get(at + 1).cloned()
+}
+
+/// Redis shows a limit on results that is lifted as `unlimited`, or as about 2^31.
+fn without_limit_as_minus_one(name: &str, value: Bytes) -> Bytes {
+    let is_lifted = value == "unlimited" || parse_number::<u64>(&value).is_some_and(|count| count >= i32::MAX as u64);
+    if name.ends_with("-results") && is_lifted { "-1".into() } else { value }
+}
+
+/// Servers print the same word in either case, and the same fraction with more or fewer zeros.
+fn is_same_value(one: &[u8], other: &[u8]) -> bool {
+    one.eq_ignore_ascii_case(other) || parse_number::<f64>(one).is_some_and(|one| parse_number(other) == Some(one))
+}
