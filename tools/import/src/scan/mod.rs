@@ -211,7 +211,7 @@ impl ScanImport<'_> {
     /// Takes the keys that events have named so far, and passes them on in batches.
     fn take_changed_keys(
         &mut self,
-        visit: &mut dyn FnMut(&mut Self, u64, &[Bytes]) -> anyhow::Result<()>,
+        mut visit: impl FnMut(&mut Self, u64, &[Bytes]) -> anyhow::Result<()>,
     ) -> anyhow::Result<()> {
         let Changes { mut keys, loss, .. } = self.changes.take()?;
         if let Some(why) = loss {
@@ -232,7 +232,7 @@ impl ScanImport<'_> {
             if self.operator.wants_next_step() {
                 return Ok(());
             }
-            self.take_changed_keys(&mut |import, database, names| {
+            self.take_changed_keys(|import, database, names| {
                 import.copier.copy_keys(database, names)?;
                 // A key that is copied after the comparison of all keys has yet to be compared.
                 for name in names.iter().filter(|_| import.compared_from.is_some()) {
@@ -261,7 +261,7 @@ impl ScanImport<'_> {
     fn run_round(&mut self) -> anyhow::Result<Round> {
         let (now, mut round) = (self.observe()?, Round::default());
         self.changes.catch_up()?;
-        self.take_changed_keys(&mut |import, database, names| {
+        self.take_changed_keys(|import, database, names| {
             Ok(names.iter().try_for_each(|name| import.different.insert(Key { database, name: name.clone() }))?)
         })?;
         for batch in self.different.drain_batches()? {
