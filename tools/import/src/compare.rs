@@ -99,6 +99,9 @@ impl KeyComparer {
 
     /// Whether the source may have keys that are not selected.
     pub(crate) fn has_other_keys(&mut self) -> anyhow::Result<bool> {
+        if self.selection.is_everything() {
+            return Ok(false);
+        }
         let is_other = |(database, keys): &(u64, u64)| *keys > 0 && self.selection.destination(*database).is_none();
         let other =
             self.source.find_map(|server| Ok(server.fetch_key_counts_by_database()?.into_iter().find(is_other)))?;
@@ -113,7 +116,8 @@ impl KeyComparer {
             counts.retain(|(database, _)| self.selection.destination(*database).is_some());
             keys_total = counts.iter().fold(keys_total, |sum, (_, keys)| sum.saturating_add(*keys));
             // Some servers list no databases.
-            let databases = BTreeSet::from_iter(counts.iter().map(|(database, _)| *database).chain([0]));
+            let listed = counts.iter().copied().chain(self.selection.named_databases());
+            let databases = BTreeSet::from_iter(listed.map(|(database, _)| database).chain([0]));
             scans.push(KeyspaceScan::new(databases, &self.selection));
         }
         Ok(SourceScan { scans, keys_total })

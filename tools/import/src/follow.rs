@@ -17,10 +17,11 @@ use crate::checkpoint::Checkpoint;
 use crate::deadlines::ExpiryPostponer;
 use crate::definitions;
 use crate::moves::{add_replace_option, fails_if_repeated};
-use crate::progress::ReplicationProgress;
+use crate::progress::{DoubtKind, ReplicationProgress};
 use crate::translate::{DELETES_KEPT_KEYS_ERROR, select_command, translate_replicated_command};
 use crate::unverified::UnverifiedKeys;
 use crate::upstream::ReplicationUpstream;
+use crate::value::UNSELECTED_SOURCE_MESSAGE;
 
 /// The import sends replicated commands to the cluster once it has collected this many. It may collect more to avoid splitting a source
 /// transaction.
@@ -212,6 +213,9 @@ impl<'a> ReplicationFollower<'a> {
                 Ok(commands) => selected.extend(commands),
                 Err(Inseparable { why, keys }) => {
                     self.applier.report().record_refused_command(&command, why);
+                    if command.has_name_in(&["TS.CREATERULE"]) {
+                        self.applier.report().record_doubt(DoubtKind::Outdated, UNSELECTED_SOURCE_MESSAGE);
+                    }
                     (self.applied, self.writes) = (self.applied + 1, self.writes + 1);
                     for key in keys {
                         self.applier.check_database_exists(key.database)?;

@@ -144,7 +144,7 @@ fn replicate(
         keys: loaded_keys.unwrap_or(0),
         is_compared: compares_all,
         source_goes_on,
-        has_paused: pauses,
+        has_paused: live.pauses,
         ..summary
     })
 }
@@ -272,6 +272,8 @@ impl LiveImport<'_> {
         if self.can_compare {
             self.prepare_cutover(compares_all)?;
         }
+        // Another team's keys may have appeared since the start.
+        self.pauses = self.pauses && (self.options.pauses.is_some() || !self.sides.has_other_keys()?);
         while !self.pauses {
             self.follow_until_writers_stop()?;
             match self.apply_and_verify_final_changes()? {

@@ -179,7 +179,7 @@ impl ImportReport {
             || CommandSpec::lookup(&name).is_some_and(CommandSpec::is_of_sketches)
             || !name.contains(&b'.'))
             && command.written_keys().is_some_and(|keys| !keys.is_empty());
-        if is_about_keys {
+        if is_about_keys && !command.sets_what_comparisons_miss() {
             state.repairable.push(line);
         } else {
             let loads = command.args.get(1).is_some_and(|word| word.eq_ignore_ascii_case(b"LOAD"));

@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, ensure};
 use bytes::Bytes;
 use dstore_rdb::{Entry, Event, FileReader};
-use dstore_transfer::command::{Command, Key};
+use dstore_transfer::command::{Command, Key, format_key_name};
 
 use crate::applier::TransactionApplier;
 use crate::counts::SkipReason;
@@ -155,7 +155,22 @@ fn load_library(code: &[u8], applier: &mut TransactionApplier) -> anyhow::Result
     applier.queue_command(Command::new(0, args))
 }
 
-/// Handles an AUX field of an RDB: loads a script, or warns of a slot migration.
+/// The beginnings of the AUX fields that describe only the server which wrote the RDB, or that the reader reports with their key.
+const SERVER_AUX_PREFIXES: [&str; 11] = [
+    "redis-",
+    "valkey-",
+    "dstore-",
+    "ctime",
+    "used-mem",
+    "repl-",
+    "aof-",
+    "slot-",
+    "cluster-",
+    "mvcc-tstamp",
+    "keydb-subexpire-",
+];
+
+/// Handles an AUX field of an RDB: loads a script, or warns of a slot migration or an unknown field.
 fn handle_aux_field(
     name: Entry<'_>,
     value: Entry<'_>,
@@ -174,6 +189,9 @@ fn handle_aux_field(
             DoubtKind::Outdated,
             "slots were moving to this node when it saved the file. Their keys may be outdated or incomplete",
         );
+    } else if !SERVER_AUX_PREFIXES.iter().any(|prefix| name.text().starts_with(prefix.as_bytes())) {
+        let name = format_key_name(&name.text());
+        applier.report().print_message(&format!("warning: the RDB has the unknown field {name}, which is not copied"));
     }
     Ok(())
 }

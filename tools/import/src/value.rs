@@ -16,6 +16,7 @@ use dstore_transfer::types::vector_set::{VectorElementBatch, VectorSetDecoder};
 use crate::applier::{CHECKPOINT_KEY, TransactionApplier};
 use crate::counts::SkipReason;
 use crate::deadlines::ExpiryPostponer;
+use crate::progress::DoubtKind;
 
 /// A value whose encoded or decoded size reaches this limit is created by ordinary write commands instead of one RESTORE.
 const LARGE_VALUE_BYTES_MIN: usize = 4 << 20;
@@ -51,6 +52,9 @@ impl LargeValueSink for TransactionApplier {
         self.report().record_refused_command(&key.build_command("RESTORE", &[]), why);
     }
 }
+
+pub(crate) const UNSELECTED_SOURCE_MESSAGE: &str =
+    "a rule fills a selected series from one that is not selected, so it may lack samples. Select both";
 
 /// The key and metadata of the next value in an RDB, before its content is read.
 pub(crate) struct PendingRdbValue<'a> {
@@ -177,7 +181,12 @@ impl PendingRdbValue<'_> {
             }
         }
         let payload = std::mem::take(reader.value_bytes());
-        match module_value::decode(&payload, output.applier().string_bytes_max())? {
+        let decoded = module_value::decode(&payload, output.applier().string_bytes_max())?;
+        let is_selected = |name| output.applier().selection().at_destination().selects(self.key.database, name);
+        if decoded.as_ref().and_then(|value| value.fed_by()).is_some_and(|name| !is_selected(name)) {
+            output.applier().report().record_doubt(DoubtKind::Outdated, UNSELECTED_SOURCE_MESSAGE);
+        }
+        match decoded {
             Some(value) if value.needs_pieces(large_value_bytes(output)) => {
                 drop(payload);
                 output.put(self.key.build_command("DEL", &[]))?;

@@ -68,6 +68,13 @@ impl Command {
             (None, args) => args.first().map(|name| key(self.database, name)).into_iter().collect(),
         })
     }
+
+    /// Whether it is an unknown command that gives members a deadline or protects a key. The cluster can keep neither, and a copy of the
+    /// key would compare as equal.
+    pub fn sets_what_comparisons_miss(&self) -> bool {
+        let name = String::from_utf8_lossy(&self.args[0]).to_ascii_uppercase();
+        CommandSpec::find(&self.args).is_none() && ["EXPIRE", "SADDEX", "BLESS"].iter().any(|part| name.contains(part))
+    }
 }
 
 impl Key {

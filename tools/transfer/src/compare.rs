@@ -188,6 +188,8 @@ pub fn rdb_version_for_type(type_number: u8) -> u16 {
     match type_number {
         // Only Valkey (RDB version 80) writes type 22, a hash with field expiry.
         22 => 80,
+        // Valkey's path hash. In Redis, only the release candidates of 7.4 wrote this type.
+        23 => 81,
         // Nodes of the previous release restore no later version than that of Redis 8.8.
         ..=28 => 14,
         _ => REDIS_VERSION_MAX,
@@ -330,7 +332,12 @@ fn add_dump_chunk_to_digest(
         match reader.next()? {
             Some(Event::Element(Element::Module(_))) => break true,
             Some(Event::Element(element)) => digest.add(element),
-            Some(_) => return Ok(true),
+            Some(_) => {
+                if reader.omissions().next().is_some() {
+                    digest.set_unreadable();
+                }
+                return Ok(true);
+            }
             None => break false,
         }
     };

@@ -133,6 +133,14 @@ impl Selection {
         let named = Vec::from_iter(spec.into_iter().flat_map(|spec| spec.keys(&command.args)).cloned());
         let keys = Vec::from_iter(written.iter().cloned().filter_map(|key| self.place(key)));
         let is_keyless = written.is_empty() && named.is_empty();
+        if spec.is_none() && keys.is_empty() {
+            // Any argument of an unknown command may be a key.
+            let place = |name: &Bytes| self.place(Key { database: from, name: name.clone() });
+            let keys = Vec::from_iter(command.args[1..].iter().filter_map(place));
+            if !keys.is_empty() {
+                return Err(Inseparable { why: "it is unknown, and may write selected keys", keys });
+            }
+        }
         if command.has_name_in(&["PUBLISH", "SPUBLISH"]) || (keys.is_empty() && !is_keyless) {
             return Ok(Vec::new());
         }
@@ -204,6 +212,13 @@ mod tests {
                 format!("!{}", String::from_iter(it.keys.into_iter().map(|key| show(key.database, &[key.name]))))
             }
         }
+    }
+
+    #[test]
+    fn an_unknown_command_is_dropped_only_if_no_argument_is_a_selected_key() {
+        let selection = Selection::new(&[], [Bytes::from("billing:*")]).unwrap();
+        assert_eq!(translate(&selection, "0 NEWMOVE other:q billing:q"), "!0 billing:q");
+        assert_eq!(translate(&selection, "0 NEWMOVE other:q other:r"), "");
     }
 
     #[test]

@@ -293,7 +293,12 @@ impl ScanImport<'_> {
             names.retain(|name| database != 0 || name != CHECKPOINT_KEY);
             let exist = self.copier.sides.exist_in_source(database, &names)?;
             let absent = names.into_iter().zip(exist).filter(|(_, exists)| !exists).map(|(name, _)| name);
-            self.compare_and_copy(database, &Vec::from_iter(absent), round)?;
+            let absent = Vec::from_iter(absent);
+            for name in absent.iter().cloned() {
+                self.report
+                    .record_repaired_key(&format!("{}: only in the cluster, so it is deleted", Key { database, name }));
+            }
+            self.compare_and_copy(database, &absent, round)?;
         }
         Ok(())
     }
@@ -310,6 +315,8 @@ impl ScanImport<'_> {
 
     /// Stops the writes, and runs the last comparison. Returns the keys that differ, and the source as it was before that comparison.
     fn cut_over(&mut self) -> anyhow::Result<(Option<WritePause>, CappedListing, Observation)> {
+        // Another team's keys may have appeared since the start.
+        self.pauses = self.pauses && (self.options.pauses.is_some() || !self.copier.sides.has_other_keys()?);
         while !self.pauses {
             self.follow(|_, _| ImportPhase::StoppingWriters)?;
             match self.verify_last_writes()? {

@@ -25,6 +25,11 @@ pub trait ModuleValue {
     fn needs_pieces(&self, _payload_bytes_max: usize) -> bool {
         false
     }
+
+    /// The key whose writes also change this value.
+    fn fed_by(&self) -> Option<&[u8]> {
+        None
+    }
 }
 
 /// The result of decoding a module's value. None for an unknown type or encoding.

@@ -149,4 +149,8 @@ impl ModuleValue for TimeSeriesValue {
     fn needs_pieces(&self, payload_bytes_max: usize) -> bool {
         self.chunk_bytes() >= payload_bytes_max
     }
+
+    fn fed_by(&self) -> Option<&[u8]> {
+        self.source.as_deref()
+    }
 }
