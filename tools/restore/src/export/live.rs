@@ -273,7 +273,7 @@ fn describe_phase(phase: &ExportPhase, go_on: &str) -> String {
         ExportPhase::Following(ExportLag { changes, behind, pause, costly_keys }) => {
             let shares = costly_keys.iter().map(|(key, cost)| format!(", {:.1} s for {key}", cost.as_secs_f64()));
             format!(
-                "following: {} changed keys, {:.1} s behind. A switch would pause writes for about {:.1} s{}. When your applications \
+                "following: {} changed keys, {:.1} s behind. At a switch, writes would stop for about {:.1} s{}. When your applications \
                  can move, {go_on}",
                 HumanCount(*changes),
                 behind.as_secs_f64(),
