@@ -134,11 +134,12 @@ fn a_prefetch_that_has_missed_a_write_does_not_answer() {
         ("DEL key:8", "KV.RANGE a z LIMIT 2 KEYSONLY REVERSE", "*2 $5 key:9 $5 key:7"),
         ("SET last new", "KV.RANGE key:9 z KEYSONLY", "*2 $5 key:9 $4 last"),
     ] {
-        // The read runs again. It needs no second prefetch if the first has cached all its other records.
-        let only_reply = |(at_once, later): (String, String)| at_once + &later;
-        assert_eq!(only_reply(prefetched_after(write, read, |_| {})), answer, "{read}");
+        // The read runs again. The prefetch has cached an MGET's other key, but a scan needs a second prefetch.
+        let (at_once, later) = if read.starts_with("MGET") { (answer, "") } else { ("", answer) };
+        let expected = (at_once.to_owned(), later.to_owned());
+        assert_eq!(prefetched_after(write, read, |_| {}), expected, "{read}");
         // The write reaches the engine, but not the frozen view of the prefetch.
-        assert_eq!(only_reply(prefetched_after(write, read, |driver| driver.pass(2_000))), answer, "{read}, settled");
+        assert_eq!(prefetched_after(write, read, |driver| driver.pass(2_000)), expected, "{read}, settled");
     }
 }
 
