@@ -78,7 +78,7 @@ pub use execute::{indexed_keys, indexed_versions};
 pub use expression::{EXPRESSION_BYTES_MAX, EXPRESSION_DEPTH_MAX};
 pub use geo::shape::SHAPE_POINTS_MAX;
 pub use index::field_values::{FIELD_VALUES_BYTES_MAX, fields_for_indexing};
-pub use index::{DEFINITION_BYTES_MAX, IndexDefinition};
+pub use index::{DEFINITION_BYTES_MAX, DefinitionDigest, IndexDefinition};
 pub use memory::MemoryDocuments;
 pub use query::{QUERY_BYTES_MAX, QUERY_DEPTH_MAX};
 pub use rdb::{check_rdb_can_store_index, commands_from_ft_info, commands_from_rdb, save_dictionaries, save_indexes};

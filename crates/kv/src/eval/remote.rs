@@ -3,7 +3,7 @@
 use std::ops::Range;
 
 use bytes::Bytes;
-use dstore_search::{CorpusStatistics, PartialResult, RowPage};
+use dstore_search::{CorpusStatistics, DefinitionDigest, PartialResult, RowPage};
 
 use crate::eval::error::ViewError;
 
@@ -25,13 +25,13 @@ pub trait RemoteRanges {
     fn missed_bytes(&self) -> u64;
 }
 
-/// Asks a range what its documents add to the answer of a command. The answer depends on nothing but this and the range's data.
+/// Asks a range what its documents add to the answer of a command. Unless it declines, the answer depends on nothing but this and its data.
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct ShardRequest {
     /// The command with its name, and with the default dialect.
     #[prost(bytes = "bytes", repeated, tag = 1)]
     pub args: Vec<Bytes>,
-    /// The stored form of its index.
+    /// The stored form of its index, unless it has a digest.
     #[prost(bytes = "bytes", tag = 2)]
     pub definition: Bytes,
     /// The stored form of its user, unless that may read all documents.
@@ -58,6 +58,9 @@ pub struct ShardRequest {
     /// Whether the search orders ties by key, because a node of 0.2.0 still reads segments of format 2.
     #[prost(bool, tag = 10)]
     pub ties_by_key: bool,
+    /// Stands for a long definition. A range that does not know it declines, and is then asked with the definition.
+    #[prost(message, optional, tag = 11)]
+    pub digest: Option<DefinitionDigest>,
 }
 
 /// The answer to a [`ShardRequest`].

@@ -39,19 +39,23 @@ fn resolve(evaluation: &Evaluation<'_>, name: &[u8]) -> Result<Option<Arc<IndexD
     if let Some([ALIAS, target @ ..]) = stored.as_deref() {
         stored = catalog::get(evaluation, target)?;
     }
-    let Some([INDEX, definition @ ..]) = stored.as_deref() else { return Ok(None) };
-    decode(evaluation, definition).map(Some)
+    stored
+        .filter(|stored| stored.starts_with(&[INDEX]))
+        .map(|stored| decode(evaluation, &stored.slice(1..)))
+        .transpose()
 }
 
 /// All indexes.
 pub(super) fn all(evaluation: &Evaluation<'_>) -> Result<Vec<Arc<IndexDefinition>>, Stop> {
     let mut stored = Vec::new();
-    catalog::each_record(evaluation, |record| stored.extend(record.strip_prefix(&[INDEX]).map(<[u8]>::to_vec)))?;
+    catalog::each_record(evaluation, |record| {
+        stored.extend(record.strip_prefix(&[INDEX]).map(Bytes::copy_from_slice))
+    })?;
     stored.iter().map(|definition| decode(evaluation, definition)).collect()
 }
 
 /// A stored definition, from the node's cache if possible.
-pub(super) fn decode(evaluation: &Evaluation<'_>, stored: &[u8]) -> Result<Arc<IndexDefinition>, Stop> {
+pub(super) fn decode(evaluation: &Evaluation<'_>, stored: &Bytes) -> Result<Arc<IndexDefinition>, Stop> {
     let charge = || evaluation.spend(stored.len() * DECODING_WORK).map_err(|_| Error::Stopped);
     IndexDefinition::decode_cached(stored, &evaluation.context.state.segments, charge).map_err(|error| match error {
         Error::Stopped => ViewError::TooMuch.into(),

@@ -221,10 +221,11 @@ impl Documents for StoredDocuments<'_, '_> {
             }
             (Role::Asks(_), _) if self.partial_result.get().is_some() => Ok(self.partial_result.get().cloned()),
             (Role::Asks(args), Some(remote)) if !remote_shards.is_empty() => {
-                let (definition, user) = (reader.index.encode().into(), self.rights.record(reader.index));
+                let (digest, user) = (reader.index.digest(), self.rights.record(reader.index));
                 let shard_request = ShardRequest {
                     args: args.to_vec(),
-                    definition,
+                    definition: if digest.is_some() { Bytes::new() } else { reader.index.encode().into() },
+                    digest,
                     user,
                     has_segment_format_3: true,
                     ties_by_key: self.orders_ties_by_key(),

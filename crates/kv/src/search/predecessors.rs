@@ -113,7 +113,7 @@ fn show_unexpired(reader: &Reader<'_, '_>, key: &[u8], each: &mut DocumentVisito
 pub(super) fn former_definition<E: From<ViewError>>(
     view: &dyn View,
     section: &SectionId,
-    decode: impl Fn(&[u8]) -> Result<Option<Arc<IndexDefinition>>, E>,
+    decode: impl Fn(&Bytes) -> Result<Option<Arc<IndexDefinition>>, E>,
 ) -> Result<Option<Arc<IndexDefinition>>, E> {
     let old = view.get(&definition_key(section))?.map_or(Ok(None), |stored| decode(&stored))?;
     Ok(old.filter(|old| old.fingerprint() == section.index))

@@ -46,16 +46,31 @@ pub fn answer_shard_request(
     mut context: Context<'_>,
 ) -> Result<ShardResponse, ViewError> {
     let ShardRequest {
-        args, definition, user, left_out, sums, listed, page, has_segment_format_3, ties_by_key, ..
+        args,
+        definition,
+        digest,
+        user,
+        left_out,
+        sums,
+        listed,
+        page,
+        has_segment_format_3,
+        ties_by_key,
+        ..
     } = shard_request;
     if !has_segment_format_3 {
         return Ok(ShardResponse::default());
     }
     let page = page.map(|page| RowPage { bytes_max: listed_bytes_max as u64, ..page });
-    let (Some(Ok(spec)), Ok(index)) = (
-        (args.len() >= 2).then(|| resolve(&args)),
-        IndexDefinition::decode_cached(&definition, &context.state.segments, || Ok(())),
-    ) else {
+    let index = match digest {
+        Some(digest) => IndexDefinition::find_cached(&digest, &context.state.segments),
+        // A copy, so that the cache does not keep the whole message.
+        None => {
+            IndexDefinition::decode_cached(&Bytes::copy_from_slice(&definition), &context.state.segments, || Ok(()))
+                .ok()
+        }
+    };
+    let (Some(Ok(spec)), Some(index)) = ((args.len() >= 2).then(|| resolve(&args)), index) else {
         return Ok(ShardResponse::default());
     };
     let view = Metered { view, meter: context.meter };

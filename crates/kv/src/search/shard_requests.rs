@@ -68,13 +68,17 @@ fn ask_all(
         while let Some(page) = pages.pop() {
             let is_first_page = page == shard_request.page;
             let mut shard_request = ShardRequest { left_out: changed.clone(), page, ..shard_request.clone() };
-            let shard_request_bytes = shard_request.encoded_len();
-            if shard_request_bytes > SHARD_REQUEST_BYTES_MAX {
-                return Ok(None);
-            }
             is_complete &= loop {
+                let shard_request_bytes = shard_request.encoded_len();
+                if shard_request_bytes > SHARD_REQUEST_BYTES_MAX {
+                    return Ok(None);
+                }
                 reader.evaluation.spend(shard_request_bytes)?;
                 let Some(answer) = remote.ask(start, shard_request.clone())? else { break false };
+                if answer.partial_result.is_none() && shard_request.digest.take().is_some() {
+                    shard_request.definition = reader.index.encode().into();
+                    continue;
+                }
                 let Some(mut partial_result) = answer.partial_result else { return Ok(None) };
                 let Some(further) = further_pages(&shard_request, &partial_result.page_bounds) else { return Ok(None) };
                 pages.extend(further.into_iter().rev().map(Some));

@@ -13,6 +13,7 @@
 //! as trailing entries `SKIP version:u64 subject...`. Each gives the first document version that its subject applies to. The subject is
 //! empty for the whole index, a name for a field, or a word and its group for a synonym.
 
+mod cached;
 mod differences;
 pub(crate) mod field_values;
 pub(crate) mod new_fields;
@@ -20,14 +21,13 @@ pub(crate) mod skips;
 mod vocabulary;
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::hash::BuildHasher;
-use std::sync::{Arc, OnceLock};
+use std::sync::OnceLock;
 
 use bytes::{Buf, BufMut, Bytes};
 use dstore_resp::Reply;
-use foldhash::quality::FixedState;
 use sha2::{Digest as _, Sha256};
 
+pub use self::cached::DefinitionDigest;
 use crate::arguments::{Arguments, FloatIntegers, OptionError, uppercase_keyword};
 use crate::budget::{Budget, ScopedBudget};
 use crate::documents::Document;
@@ -39,8 +39,8 @@ use crate::index::skips::{DefinitionPartId, InitialScanSkips};
 use crate::index::vocabulary::Vocabulary;
 use crate::numbers::parse_float;
 use crate::schema::{DocumentType, FieldLocator, Schema};
+use crate::segment::digest_of;
 use crate::segment::format::SEGMENT_FORMAT;
-use crate::segment::{SegmentCache, digest_of};
 use crate::tokenizer::{Folding, Language, StopWords, into_lowercase, lowercase_turkish_i};
 
 /// The maximum size of a serialized index definition, including synonyms. Parsing a definition is not charged to any budget, so this limit
@@ -50,9 +50,6 @@ pub const DEFINITION_BYTES_MAX: usize = 256 << 10;
 /// repeats the index name, and each synonym term contains its group's name.
 const NAME_BYTES_MAX: usize = 1024;
 const DEFINITION_FORMAT_VERSION: u8 = 1;
-/// Estimates of a parsed definition's memory: for each stored byte, and for each field or word with synonyms.
-const MEMORY_PER_STORED_BYTE: usize = 12;
-const MEMORY_PER_PART_BYTES: usize = 1000;
 
 /// The definition of an index.
 #[derive(Clone, Debug)]
@@ -379,7 +376,11 @@ impl IndexDefinition {
 
     /// Serializes the definition, in at most [`DEFINITION_BYTES_MAX`] bytes.
     pub fn encode(&self) -> Vec<u8> {
-        self.derived.encoded.get_or_init(|| self.serialize()).clone()
+        self.encoded().to_vec()
+    }
+
+    fn encoded(&self) -> &[u8] {
+        self.derived.encoded.get_or_init(|| self.serialize())
     }
 
     fn serialize(&self) -> Vec<u8> {
@@ -402,29 +403,7 @@ impl IndexDefinition {
         *self
             .derived
             .fingerprint
-            .get_or_init(|| digest_of(Sha256::new_with_prefix([SEGMENT_FORMAT]).chain_update(self.encode())))
-    }
-
-    /// As [`IndexDefinition::decode`], but parses only a definition that is not in the cache. `before_parsing` may charge for that.
-    ///
-    /// # Errors
-    ///
-    /// If `before_parsing` or the parser fails.
-    pub fn decode_cached(
-        stored: &[u8],
-        cache: &SegmentCache,
-        before_parsing: impl Fn() -> Result<(), Error>,
-    ) -> Result<Arc<IndexDefinition>, Error> {
-        let parse = || before_parsing().and_then(|()| IndexDefinition::decode(stored)).map(Arc::new);
-        let hash = u128::from(FixedState::default().hash_one(stored));
-        let cached = cache.get_or_derive(hash.to_le_bytes(), || {
-            let index = parse()?;
-            let parts = 1 + index.schema.fields.len() + index.synonyms.len();
-            Ok(((stored.to_vec(), index), MEMORY_PER_STORED_BYTE * stored.len() + MEMORY_PER_PART_BYTES * parts))
-        })?;
-        // The hash is not cryptographic, so two definitions may share it.
-        let (source, index) = &*cached;
-        if source == stored { Ok(index.clone()) } else { parse() }
+            .get_or_init(|| digest_of(Sha256::new_with_prefix([SEGMENT_FORMAT]).chain_update(self.encoded())))
     }
 
     /// Deserializes a definition that [`IndexDefinition::encode`] wrote.

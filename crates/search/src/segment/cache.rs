@@ -40,6 +40,8 @@ pub(super) enum CacheKey {
     Suffixes(u32),
     /// A value that is derived from index definitions, and belongs to no file.
     Definition,
+    /// The parsed definition in a slot.
+    Parsed(u64),
     /// The decoded fields of a document that is in no segment yet.
     Document,
 }
@@ -117,6 +119,18 @@ impl SegmentCache {
         derive: impl FnOnce() -> Result<(T, usize), Error>,
     ) -> Result<Arc<T>, Error> {
         self.get_or_load((digest, CacheKey::Definition), derive)
+    }
+
+    /// The parsed definition in a slot, unless it was evicted. The caller must check that it is the wanted one.
+    pub(crate) fn definition<T: Any + Send + Sync>(&self, slot: u64) -> Option<Arc<T>> {
+        self.lock_entries()?.get(&(ContentHash::default(), CacheKey::Parsed(slot)))?.0.clone().downcast().ok()
+    }
+
+    /// Puts a parsed definition that takes `bytes` of memory into a slot.
+    pub(crate) fn insert_definition<T: Any + Send + Sync>(&self, slot: u64, definition: Arc<T>, bytes: usize) {
+        if let Some(mut items) = self.lock_entries() {
+            items.insert((ContentHash::default(), CacheKey::Parsed(slot)), (definition, bytes));
+        }
     }
 
     /// The document that was inserted under this name, unless it was evicted. The caller must check that it is the wanted one.

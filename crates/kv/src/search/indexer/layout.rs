@@ -36,10 +36,10 @@ impl Catalog {
     /// # Errors
     /// If the view fails.
     pub fn read(view: &dyn View, span: &Range<Bytes>, state: &RangeState) -> Result<Catalog, ViewError> {
-        let decode = |stored: &[u8]| IndexDefinition::decode_cached(stored, &state.segments, || Ok(())).ok();
+        let decode = |stored: &Bytes| IndexDefinition::decode_cached(stored, &state.segments, || Ok(())).ok();
         let mut current = Vec::new();
         view.scan(&SPAN.start[..]..&SPAN.end[..], Direction::Forward, &mut |_, record| {
-            let index = record.strip_prefix(&[INDEX]).and_then(decode);
+            let index = record.strip_prefix(&[INDEX]).and_then(|stored| decode(&Bytes::copy_from_slice(stored)));
             current.extend(index.filter(|index| within(index, span).next().is_some()));
             ControlFlow::Continue(())
         })?;
@@ -48,7 +48,7 @@ impl Catalog {
         let by_name = BTreeMap::from_iter(current.values().map(|index| (index.name(), index)));
         let mut predecessors = BTreeMap::new();
         for section in sections.iter().filter(|it| !current.contains_key(&it.index)) {
-            let decode = |stored: &[u8]| Ok::<_, ViewError>(decode(stored));
+            let decode = |stored: &Bytes| Ok::<_, ViewError>(decode(stored));
             if !predecessors.contains_key(&section.index)
                 && let Some(old) = former_definition(view, section, decode)?
                 && let Some(new) = by_name.get(old.name())

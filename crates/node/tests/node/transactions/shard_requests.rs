@@ -192,3 +192,23 @@ fn damaged_shard_requests_and_answers_end_no_node() {
         }
     }
 }
+
+#[test]
+fn synonyms_do_not_travel_with_a_search_unless_a_leader_lacks_them() {
+    let cluster = &mut cut_cluster();
+    fill(cluster);
+    let synonyms = format!("FT.SYNUPDATE all pets dog hound {}", super::fetches::many("unused#", 3000));
+    let sent_bytes = |cluster: &mut Cluster, lines: &str| {
+        let mut bytes = 0;
+        let reply =
+            relay(cluster, lines, |_, fetches| bytes += fetches.iter().map(|it| it.encoded_len()).sum::<usize>());
+        (reply.0, bytes)
+    };
+    // No leader knows a definition that is not committed yet.
+    let search = "FT.SEARCH all hound LIMIT 0 0";
+    let (reply, bytes) = sent_bytes(cluster, &format!("MULTI; {synonyms}; {search}; EXEC"));
+    assert!(reply == "*2 +OK *1 :67" && bytes > synonyms.len(), "{reply}, {bytes} bytes");
+    cluster.pass(200);
+    let (reply, bytes) = sent_bytes(cluster, search);
+    assert!(reply == "*1 :67" && bytes < 1000, "{reply}, {bytes} bytes");
+}
