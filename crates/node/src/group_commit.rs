@@ -6,7 +6,7 @@
 //! a slow disk or network thus has several entries in flight. Large entries never wait, nor does a node's only writer.
 //!
 //! A slow disk syncs one entry at a time, so with two halves each write would take two syncs. There, the first wait lasts a sync longer, and
-//! the second is for all writers, if they [come back](GroupCommitDelay) in less time than a sync takes.
+//! the second is for all writers, if they [come back](GroupCommitDelay) in less time than a commit takes.
 //!
 //! With several ranges, a node's entries compete with those of other leaders. If commits queue, more entries would only lengthen the queues.
 //! So the maximum delay grows by the time that recent commits have queued.
@@ -36,6 +36,9 @@ const ADDED_DELAYS_MAX: u32 = 10;
 
 /// With quicker syncs, serving one half of the writers while the other is synced gains more than saving a sync.
 const SLOW_SYNC: Duration = Duration::from_micros(500);
+
+/// A commit that has taken longer than so many slow syncs was held up by something else.
+const COMMIT_SYNCS_MAX: u32 = 3;
 
 /// An entry that nobody needs waits so many times the maximum delay.
 const PATIENT_DELAYS: u32 = 5;
@@ -93,8 +96,10 @@ impl GroupCommit {
     pub(crate) fn should_seal(&mut self, now: Time, load: UncommittedWriteCounts) -> bool {
         self.writers = self.writers.max(load.open_writers + load.sealed_writers);
         if self.is_committing && load.sealed_entries == 0 {
+            // On busy cores a commit takes longer than the disk needs, and so does the way of the writers.
+            let commit = now.since(self.delay_from).clamp(self.slow_sync, self.slow_sync * COMMIT_SYNCS_MAX);
             (self.is_committing, self.delay_from, self.waits_since) = (false, now, None);
-            self.regrouping.record_batch_end(now, load.open_writers, usize::MAX, self.slow_sync * 3 / 4);
+            self.regrouping.record_batch_end(now, load.open_writers, usize::MAX, commit * 3 / 4);
         }
         self.regroups_until = None;
         let waits_since = self.waits_since.take().unwrap_or(now);
