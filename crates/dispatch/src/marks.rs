@@ -24,6 +24,7 @@ dstore_raft::list_marks! {
     TurnKept => "a woken client keeps its turn while it needs other ranges",
     FetchedEarlyAgain => "records that were fetched beside a reservation are too old",
     RequestsBatched => "the requests of several clients run as one transaction",
+    BlindWriteRefused => "a leader cannot complete a blind write, and its batch runs again with all reads",
     ReadsScattered => "reads travel to a leader as commands",
     ReadOutdated => "such a read finds that its keys have changed since its node last heard from the leader",
     MemberLeaves => "a member of a batch must run apart from the others",

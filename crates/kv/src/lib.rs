@@ -88,7 +88,7 @@ pub use eval::settings::tuning::{NumberForm, Tuning, parse_bytes};
 pub use eval::size::{RecordSize, SizeChange, SizedKey, size_of_record};
 pub use eval::stale_series::StaleSeries;
 pub use eval::sweep_room::SweepLimits;
-pub use eval::value::{live_head_of, version_of};
+pub use eval::value::{WHOLE_BYTES_MAX, live_head_of, version_of};
 pub use eval::view::{View, Visitor};
 pub use eval::writable_forms::WritableForms;
 pub use evaluate::{evaluate, evaluate_fused, evaluates};

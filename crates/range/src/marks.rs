@@ -25,6 +25,7 @@ dstore_raft::list_marks! {
     ReadAfterBatch => "a leader's read does the same",
     BatchLeavesLock => "a batch has waited long for a lock, and becomes a transaction",
     ReadWaitsForLock => "a read waits for a prepared transaction",
+    BlindWritePrepared => "a leader adds the replaced heads to changes whose coordinator has not read them",
     PreparedInherited => "a new leader finds a prepared transaction",
     NewValueSpills => "long work moves the records of a new value to a scratch file",
     PortionLoaded => "a portion is read from a scratch file to be logged",

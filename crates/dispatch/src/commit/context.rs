@@ -27,6 +27,8 @@ pub(super) struct CoordinatorState {
     pub(super) counts: TransactionCounts,
     pub(super) crossings: CrossRangeCounts,
     pub(super) shared_snapshots: SharedSnapshots,
+    /// Until when batches read the keys of blind writes, because a leader could not.
+    pub(super) reads_all_until: Time,
 }
 
 /// The coordinator's shared state, the range cache and the current time, borrowed while a transaction handles one event.
@@ -42,6 +44,7 @@ pub(super) struct Context<'a> {
     pub(super) counts: &'a mut TransactionCounts,
     pub(super) crossings: &'a mut CrossRangeCounts,
     pub(super) shared_snapshots: &'a mut SharedSnapshots,
+    pub(super) reads_all_until: &'a mut Time,
 }
 
 impl Context<'_> {
@@ -78,6 +81,7 @@ impl CoordinatorState {
             counts: &mut self.counts,
             crossings: &mut self.crossings,
             shared_snapshots: &mut self.shared_snapshots,
+            reads_all_until: &mut self.reads_all_until,
         }
     }
 }

@@ -22,6 +22,7 @@ use dstore_transaction::messages::{Assumptions, Part};
 use dstore_transaction::{Locks, Member, Waiter, awaited_keys};
 use dstore_wire::{Done, Item, Origin, Outgoing, Tracks};
 
+use super::blind::{BlindView, list_blind_changes};
 use super::data::ClusterView;
 use super::metadata::{MetadataReadTracker, must_bump_metadata_version};
 use super::sources::{EvaluationInputs, MISSING_SOURCE_MESSAGE, forwarded_request_record};
@@ -53,6 +54,7 @@ struct ItemResult {
 struct BatchPass<'a, 'b> {
     sources: &'a EvaluationInputs,
     data: &'b ClusterView<'a>,
+    blind: &'b BlindView<'b>,
     cursors: &'b mut Cursors,
     block: Block<'b>,
     filled: WakeupKeys<'a>,
@@ -75,17 +77,18 @@ struct BatchPass<'a, 'b> {
 
 impl EvaluationInputs {
     /// Executes several clients' requests in order as one transaction, stopping early at the limits on bytes read and result size. Adds the
-    /// cost of the reads to `meter`.
+    /// cost of the reads to `meter`. With `is_blind`, [blind writes](super::blind) skip their reads.
     pub(super) fn evaluate_batch<'a>(
         &'a self,
-        members: &BatchRequests,
+        (members, is_blind): (&BatchRequests, bool),
         data: &ClusterView<'a>,
         cursors: &mut Cursors,
         meter: &Meter<'_>,
     ) -> Result<EvaluationStatus, ViewError> {
         let metadata = MetadataReadTracker::new(data);
-        let view = RecordingView::new(&metadata, Granularity::Key(Stamp::from_u64(self.assumptions().stamp)));
-        let mut pass = BatchPass::new(self, members, data, cursors, Block::new(&view));
+        let blind = BlindView::new(&metadata, self, is_blind.then_some(members));
+        let view = RecordingView::new(&blind, Granularity::Key(Stamp::from_u64(self.assumptions().stamp)));
+        let mut pass = BatchPass::new(self, members, (data, &blind), cursors, Block::new(&view));
         let mut ends = None;
         let results = pass.evaluate_members(&members.all, || ends = view.key_bounds());
         _ = meter.count_record(pass.spent as usize);
@@ -96,6 +99,9 @@ impl EvaluationInputs {
         let BatchPass { block, filled, messages, forwarded_requests, woken, deleted, writers, .. } = pass;
         let Outcome { mut changes, versions_used, needs_time, .. } = block.into_outcome(Reply::Null);
         add_transient_key_deletions(&mut changes, deleted);
+        let Some(unread) = blind.take_unread(&changes) else {
+            return self.evaluate_batch((members, false), data, cursors, meter);
+        };
         let (read, (woken, of_woken)): (_, (Vec<_>, Vec<_>)) = (view.finish(), woken.into_iter().unzip());
         let assumptions = Assumptions {
             versions: versions_used,
@@ -106,6 +112,7 @@ impl EvaluationInputs {
             ..self.assumptions().clone()
         };
         let mut shares = self.partition_by_range(read.keys(), changes).expect(MISSING_SOURCE_MESSAGE);
+        shares.iter_mut().for_each(|(_, part)| list_blind_changes(part, &unread));
         self.ensure_nonempty_read_set(
             members.all.iter().flat_map(|member| member.request.batch.commands()),
             &mut shares,
@@ -152,7 +159,7 @@ impl<'a, 'b> BatchPass<'a, 'b> {
     fn new(
         sources: &'a EvaluationInputs,
         members: &BatchRequests,
-        data: &'b ClusterView<'a>,
+        (data, blind): (&'b ClusterView<'a>, &'b BlindView<'b>),
         cursors: &'b mut Cursors,
         block: Block<'b>,
     ) -> BatchPass<'a, 'b> {
@@ -165,6 +172,7 @@ impl<'a, 'b> BatchPass<'a, 'b> {
         BatchPass {
             sources,
             data,
+            blind,
             cursors,
             block,
             filled,
@@ -262,6 +270,7 @@ impl<'a, 'b> BatchPass<'a, 'b> {
         if sources.settings.oom_error(&item.work).is_some() {
             return Ok(None);
         }
+        self.blind.begin(&item.work);
         let meter = event_loop_read_meter(sources.limits(), &item.work);
         let mut evaluator = Evaluator::new(sources.date_ms(), &sources.settings, self.cursors, &meter);
         evaluator.finds_misses = true;

@@ -8,6 +8,7 @@
 //! A *pass* is one run of the commands. A pass that lacks records of [remote] ranges is repeated once those records are fetched.
 
 mod batch;
+mod blind;
 mod data;
 mod feeds;
 pub(crate) mod job;

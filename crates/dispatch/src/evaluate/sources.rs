@@ -23,6 +23,7 @@ use dstore_transaction::{KeySet, Locks, Member, Waiters};
 use dstore_wire::{Batch, Command, Done, Item, NodeLimits, Now, Work};
 use prost::Message as _;
 
+use super::blind::is_blind;
 use super::data::ClusterView;
 use super::feeds::{self, MergedFeeds};
 use super::job::PassOutcome;
@@ -171,7 +172,9 @@ impl EvaluationInputs {
     /// commands.
     pub(super) fn declared_key_misses(&self, request: &EvaluationRequest) -> Misses {
         let mut misses = Misses::default();
-        for command in request.batches().flat_map(Batch::commands) {
+        let skips_blind = request.members.as_ref().is_some_and(|members| self.allows_blind_writes(members));
+        let works = request.batches().flat_map(|batch| &batch.items).map(|item| &item.work);
+        for command in works.filter(|work| !(skips_blind && is_blind(work))).flat_map(Work::commands) {
             // For a script, fetch only headers and value lengths: only running it shows whether it needs the values.
             let takes_stub =
                 command.spec.group == Group::Scripting || Need::of(command.spec, &command.args) != Need::Values;
@@ -217,7 +220,7 @@ impl EvaluationInputs {
             return Ok(PassOutcome::Evaluated(status));
         }
         let evaluated = match &self.members {
-            Some(members) => self.evaluate_batch(members, data, cursors, meter),
+            Some(members) => self.evaluate_batch((members, self.allows_blind_writes(members)), data, cursors, meter),
             None if is_restore_point_request(batch) => Ok(point::evaluate_restore_point(self, data)),
             None => self.evaluate(&batch.items[0], data, cursors, meter, is_last_try),
         };
@@ -342,7 +345,12 @@ impl EvaluationInputs {
                 };
             }
             if locks != Locks::default() || !part.forwarded_requests.is_empty() {
-                let Some(range) = data.fetch_applied_state_if_unknown(source) else { continue };
+                let range = if is_all_blind(&locks, &part) {
+                    source.range()
+                } else {
+                    data.fetch_applied_state_if_unknown(source)
+                };
+                let Some(range) = range else { continue };
                 if source.collect_locked_keys(&locks.reads, &mut evaluation.locked_keys) {
                     evaluation.locked_ranges.push(range);
                 }
@@ -446,6 +454,11 @@ impl EvaluationInputs {
             of_users[self.owner_position(&key).expect(MISSING_SOURCE_MESSAGE)].0.reads.add_record(&key);
         }
     }
+}
+
+/// Whether a part has only blind writes, and so depends on no state of its range.
+fn is_all_blind(Locks { reads, .. }: &Locks, part: &Part) -> bool {
+    !part.blind.is_empty() && reads.spans().is_empty() && reads.keys().count() == part.blind.len()
 }
 
 /// The ranges of user data that this node cannot read from a replica of its own.

@@ -17,8 +17,8 @@ use crate::eval::patch::Patch;
 use crate::eval::stop::Stop;
 use crate::eval::view::View;
 
-/// Longest string stored whole. For longer ones, rewriting all for a small change costs more than looking up chunks.
-pub(crate) const WHOLE_BYTES_MAX: usize = 64 << 10;
+/// The longest string that is stored whole. For longer ones, rewriting all for a small change costs more than looking up chunks.
+pub const WHOLE_BYTES_MAX: usize = 64 << 10;
 
 /// A chunk covers 16 KiB, unless its key is long.
 const CHUNK_BITS_MIN: u8 = 14;

@@ -5,6 +5,7 @@
 //! `steps.rs` handles transaction messages.
 
 mod access_stats_sync;
+mod blind;
 pub(crate) mod check;
 mod deferred_finishes;
 pub(crate) mod eviction;

@@ -22,7 +22,7 @@ use prost::Message as _;
 use super::execute::BATCHED_LOG_ENTRY_BYTES_MAX;
 use super::portions::quota_state_if_stricter;
 use super::proposals::Proposals;
-use super::{Leader, deferred_finishes, feeds, locking, portions, reads, validation, versions};
+use super::{Leader, blind, deferred_finishes, feeds, locking, portions, reads, validation, versions};
 use crate::context::Context;
 use crate::executor::Executor;
 use crate::output::Output;
@@ -268,7 +268,7 @@ impl Leader {
     fn prepare_transaction(
         &mut self,
         id: Id,
-        part: Part,
+        mut part: Part,
         Context { now, replica, executor, .. }: &mut Context<'_, impl Engine>,
     ) -> Result<Response, ViewError> {
         let (now, Leader { proposals, concurrency, participant, forwarded_requests, reshaper, .. }) = (*now, self);
@@ -294,11 +294,11 @@ impl Leader {
         {
             return Ok(validation::conflict_vote(&part, &locks, participant, proposals, concurrency));
         }
-        if let Some(refusal) = forwarded_requests.check_tickets_and_wait_order(id, &part, concurrency) {
+        let refusal = forwarded_requests.check_tickets_and_wait_order(id, &part, concurrency);
+        if let Some(refusal) = refusal.or_else(|| refuse_changes(&part, proposals, executor)) {
             return Ok(refusal);
-        }
-        if let Some(refusal) = refuse_changes(&part, proposals, executor) {
-            return Ok(refusal);
+        } else if !blind::add_replaced_heads(now, &mut part, proposals, replica)? {
+            return Ok(Response::Now(RefusalReason::Unread(()).into()));
         }
         feeds::create_or_renew_change_feeds(now, &part, proposals, concurrency, replica)?;
         let Some((effect_bytes, feed_records)) =

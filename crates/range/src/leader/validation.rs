@@ -14,7 +14,7 @@ use dstore_wire::Now;
 use super::participant::ParticipantState;
 use super::proposals::Proposals;
 use super::steps::{CONFLICT_RESPONSE, Response, refusal_response};
-use super::{feeds, watch};
+use super::{blind, feeds, watch};
 use crate::concurrency::{Blocker, ConcurrencyManager, Validation};
 use crate::eval::unlimited_meter;
 use crate::eval::view::IoMode;
@@ -49,8 +49,11 @@ pub(super) fn validate_reads_and_unlock(
     let was_logged = concurrency.is_lock_logged(lock_id)
         && proposals.lift_logged_lock(lock_id, reads)
         && concurrency.locks_unchanged_since(lock_id.into(), since).is_some();
+    let used = blind::used_reads(part, reads);
+    // A part that is all blind has seen no state of the range.
+    let since = if used.is_empty() && !part.blind.is_empty() { Stamp::from_u64(u64::MAX) } else { since };
     let Validation { is_unchanged, was_locked } =
-        concurrency.validate_reads_and_unlock(lock_id.into(), reads, since, &part.after);
+        concurrency.validate_reads_and_unlock(lock_id.into(), &used, since, &part.after);
     let ownership = proposals.expect_ownership();
     // Skip the clock check if the transaction does not depend on time, or if it got the leaders' time when it took its in-memory locks.
     let is_timeless = !part.has_changes()
@@ -108,7 +111,9 @@ pub(super) fn conflict_vote(
         true => ownership.locked_keys().has(key),
         false => concurrency.is_contended(key, locks),
     };
-    refusal_response(None, locks.reads.keys().filter(|key| changed.contains(key) || is_locked(key)).cloned())
+    let used = blind::used_reads(part, &locks.reads);
+    let is_cause = |key: &[u8]| (changed.contains(key) && used.has(key)) || is_locked(key);
+    refusal_response(None, locks.reads.keys().filter(|key| is_cause(key)).cloned())
 }
 
 /// Whether a key that the transaction read as present has expired by this range's clock. If so, the range may already have reported the key

@@ -267,6 +267,9 @@ pub struct Part {
     /// The scripts, functions and indexes that the evaluation has used. Without it, the part conflicts with any prepared change of the metadata.
     #[prost(message, optional, tag = "26")]
     pub used_code: Option<WireKeys>,
+    /// For Prepare: the positions of the *blind* changes, whose keys the evaluation has not read. The leader adds the heads that they replace.
+    #[prost(uint32, repeated, tag = "27")]
+    pub blind: Vec<u32>,
 }
 
 /// Asks for an unreplicated lock.
@@ -455,7 +458,7 @@ pub struct WatchedKey {
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct Refusal {
     /// None for a conflict: a key has changed or is locked, or an unreplicated lock has ended.
-    #[prost(oneof = "RefusalReason", tags = "8, 9, 10, 11, 15, 16, 17, 18, 32")]
+    #[prost(oneof = "RefusalReason", tags = "8, 9, 10, 11, 15, 16, 17, 18, 19, 32")]
     pub why: Option<RefusalReason>,
     /// For a batch: the data keys that are the cause, as far as they are known.
     #[prost(bytes = "bytes", repeated, tag = "1")]
@@ -489,6 +492,9 @@ pub enum RefusalReason {
     /// This range has not voted, or long work has locked the named keys there.
     #[prost(uint64, tag = "18")]
     Stalled(u64),
+    /// The leader cannot complete a blind change. The evaluation must read its keys.
+    #[prost(message, tag = "19")]
+    Unread(()),
     /// The node that leads this range has too many bytes in flight. A Lock or a Stage may be sent again.
     #[prost(uint64, tag = "32")]
     Busy(u64),

@@ -2,6 +2,7 @@
 //! [`BatchFailure`], the requests are batched anew.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
 
 use bytes::Bytes;
 use dstore_raft::Time;
@@ -21,6 +22,9 @@ use crate::evaluation::{BatchRequests, BatchedRequestResult, Evaluation, Evaluat
 /// time because, on a saturated node, they take long even when nothing has failed.
 const SLOW_BATCH_KEYS_PER_INTERVAL: usize = 64;
 const SLOW_BATCH_RETRY_INTERVALS_MAX: usize = 8;
+
+/// After a leader has refused a blind write, a node sends none for so long. With data on the disk, most would be refused.
+const BLIND_WRITES_PAUSE: Duration = Duration::from_secs(10);
 
 /// One request in a batched transaction, with its retry state at the coordinator.
 #[derive(Debug)]
@@ -143,6 +147,11 @@ impl BatchClient {
             {
                 self.abort_attempt(outdated, transaction, context)
             }
+            Event::Refused(Refusal { why: Some(RefusalReason::Unread(())), .. }) => {
+                mark!(BlindWriteRefused);
+                *context.reads_all_until = context.now + BLIND_WRITES_PAUSE;
+                self.abort_attempt(outdated, transaction, context)
+            }
             Event::Refused(refusal) => self.abort_attempt(BatchFailure::Refused(refusal), transaction, context),
             Event::Obstructed(_) | Event::Lagged | Event::Failed(_) | Event::Readmit => {
                 self.abort_attempt(BatchFailure::RunUnbatched, transaction, context)
@@ -221,6 +230,7 @@ impl BatchClient {
             all: self.members.iter().map(|member| member.inner.clone()).collect(),
             home: self.queue.and_then(QueueId::contended_range),
             outcomes: context.commits.outcomes(),
+            may_write_blind: *context.reads_all_until <= context.now,
         };
         EvaluationRequest { members: Some(members.into()), ..transaction.evaluation_request(context.now) }
     }

@@ -50,8 +50,8 @@ impl Transaction {
                 mark!(TransactionInDoubt);
                 self.emit(Event::Obstructed(StallCause::InDoubt(in_doubt)));
             }
-            // Retry as after a conflict. Callers that expect `Observed` or `Dismissed` handle those reasons themselves.
-            None | Some(RefusalReason::Observed(()) | RefusalReason::Dismissed(_)) => {
+            // Retry as after a conflict. Callers that expect `Observed`, `Dismissed` or `Unread` handle those reasons themselves.
+            None | Some(RefusalReason::Observed(()) | RefusalReason::Dismissed(_) | RefusalReason::Unread(())) => {
                 mark!(TransactionHolds);
                 self.evaluation
                     .iter()

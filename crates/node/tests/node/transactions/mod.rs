@@ -3,6 +3,7 @@
 mod aggregations;
 mod atomic;
 mod batches;
+mod blind;
 mod blocked;
 mod commands;
 mod contention;
