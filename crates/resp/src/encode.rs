@@ -267,10 +267,10 @@ fn put_long_header(buffer: &mut Vec<u8>, kind: u8, value: i64) {
 /// assert_eq!(output, b"*2\r\n$3\r\nGET\r\n$3\r\nkey\r\n");
 /// ```
 pub fn encode_request<A: AsRef<[u8]>>(args: &[A], output: &mut Vec<u8>) {
-    output.extend_from_slice(format!("*{}\r\n", args.len()).as_bytes());
+    put_length(output, b'*', args.len());
     for arg in args {
         let arg = arg.as_ref();
-        output.extend_from_slice(format!("${}\r\n", arg.len()).as_bytes());
+        put_length(output, b'$', arg.len());
         output.extend_from_slice(arg);
         output.extend_from_slice(b"\r\n");
     }

@@ -41,6 +41,8 @@ pub struct Client {
     decoder: ReplyDecoder,
     /// Received bytes that are not decoded yet.
     input: BytesMut,
+    /// Takes each read. To read into `input`, its room would have to be zeroed first, however little comes.
+    chunk: Vec<u8>,
     /// Commands that are not sent yet.
     output: Vec<u8>,
 }
@@ -150,7 +152,8 @@ impl Client {
     /// Uses an existing connection.
     pub fn from_stream(stream: impl Stream + 'static) -> Client {
         let decoder = ReplyDecoder::new(ReplyLimits { reply_bytes_max: REPLY_BYTES_MAX });
-        Client { stream: Box::new(RetryOnInterrupt(stream)), decoder, input: BytesMut::new(), output: Vec::new() }
+        let (stream, chunk) = (Box::new(RetryOnInterrupt(stream)), vec![0; READ_CHUNK_BYTES]);
+        Client { stream, decoder, input: BytesMut::new(), chunk, output: Vec::new() }
     }
 
     /// Sets how long each further reply may take.
@@ -282,13 +285,12 @@ impl Client {
     }
 
     fn receive(&mut self) -> anyhow::Result<()> {
-        let old = self.input.len();
-        self.input.resize(old + READ_CHUNK_BYTES, 0);
-        let read = self.stream.read(&mut self.input[old..]);
-        self.input.truncate(old + read.as_ref().map_or(0, |count| *count));
-        match read {
+        match self.stream.read(&mut self.chunk) {
             Ok(0) => bail!(ConnectionClosed),
-            Ok(_) => Ok(()),
+            Ok(count) => {
+                self.input.extend_from_slice(&self.chunk[..count]);
+                Ok(())
+            }
             Err(error) if matches!(error.kind(), ErrorKind::WouldBlock | ErrorKind::TimedOut) => {
                 bail!("no reply in time")
             }

@@ -86,6 +86,7 @@ pub struct FileReader {
     string_bytes_max: usize,
     /// None before the first bytes.
     version: u16,
+    /// The checksum of the bytes that have left the buffer. It is reckoned in large pieces, which is several times faster.
     checksum: u64,
     deadline_ms: Option<i64>,
     state: State,
@@ -190,6 +191,7 @@ impl FileReader {
     pub fn feed(&mut self, bytes: &[u8]) {
         // Moving what is left costs less than what was read since the last time.
         if self.read * 2 >= self.buffer.len() {
+            self.checksum = crc64::checksum(self.checksum, &self.buffer[..self.read]);
             self.buffer.drain(..self.read);
             self.read = 0;
         }
@@ -242,7 +244,7 @@ impl FileReader {
         let version = version.filter(|version| versions.contains(version) && is_version(*version));
         self.version = version.ok_or(RdbError::Version)?;
         self.may_be_keydb = self.version == KEYDB_VERSION;
-        advance(&self.buffer, &mut self.read, &mut self.checksum, left);
+        self.read = self.buffer.len() - left;
         Ok(Event::Version(self.version))
     }
 
@@ -277,7 +279,7 @@ impl FileReader {
         let left = input.bytes.len();
         self.module_data = (self.keeps_module_data && matches!(state, State::Module(_))).then(Vec::new);
         (self.deadline_ms, self.state) = (deadline_ms, state);
-        advance(&self.buffer, &mut self.read, &mut self.checksum, left);
+        self.read = self.buffer.len() - left;
         Ok(true)
     }
 
@@ -312,7 +314,7 @@ impl FileReader {
             }
             number => return Err(RdbError::UnknownPart { number, version: self.version }.into()),
         };
-        advance(&self.buffer, &mut self.read, &mut self.checksum, input.bytes.len());
+        self.read = self.buffer.len() - input.bytes.len();
         Ok(event)
     }
 
@@ -340,7 +342,7 @@ impl FileReader {
             kept.extend_from_slice(&self.buffer[self.read..self.buffer.len() - input.bytes.len()]);
         }
         self.module_data.take_if(|kept| kept.len() > self.string_bytes_max);
-        advance(&self.buffer, &mut self.read, &mut self.checksum, input.bytes.len());
+        self.read = self.buffer.len() - input.bytes.len();
         let event = event?;
         if event.is_none() && may_have_keydb_deadlines {
             if input.bytes.starts_with(KEYDB_DEADLINE) {
@@ -357,7 +359,7 @@ impl FileReader {
         if self.version >= 5 {
             let mut input = self.input();
             let checksum = u64::from_le_bytes(input.array()?);
-            if checksum != 0 && checksum != self.checksum {
+            if checksum != 0 && checksum != crc64::checksum(self.checksum, &self.buffer[..self.read]) {
                 return Err(RdbError::Checksum.into());
             }
             self.read += 8;
@@ -407,11 +409,4 @@ fn pass_key_metadata(input: &mut Input<'_>) -> Result<Option<Omission>, Stop> {
         }
     }
     Ok((classes > 0).then_some(Omission::ModuleMetadata))
-}
-
-/// Takes what was read, all but the last `left` bytes, into the checksum.
-fn advance(buffer: &[u8], read: &mut usize, checksum: &mut u64, left: usize) {
-    let end = buffer.len() - left;
-    *checksum = crc64::checksum(*checksum, &buffer[*read..end]);
-    *read = end;
 }
