@@ -22,11 +22,9 @@ use crate::deadlines::original_deadline_ms;
 use crate::report::ImportReport;
 
 /// The limits on the number and the total size of the commands that a connection sends in one pipeline.
-const PIPELINE_COMMANDS_MAX: usize = 128;
+const PIPELINE_COMMANDS_MAX: usize = 1024;
 const PIPELINE_TARGET_BYTES: usize = 1 << 20;
-/// Capacity of the workers' command queue. A longer queue would only cost memory.
-const COMMAND_QUEUE_CAPACITY: usize = 32;
-/// The maximum size of a command in the workers' queue. This bounds the queue's memory.
+/// The maximum size of a command for the workers. This bounds their memory.
 pub(crate) const QUEUED_COMMAND_BYTES_MAX: usize = 2 << 20;
 /// The longest time for which a node may keep executing a command after the client's connection is lost.
 const RUNTIME_AFTER_DISCONNECT_MAX: Duration = Duration::from_secs(15);
@@ -37,8 +35,11 @@ const BUSYKEY_ERROR_PREFIX: &[u8] = b"BUSYKEY ";
 pub(crate) struct ParallelKeyLoader {
     target: Target,
     databases: KnownTargetDatabases,
-    /// The workers' command queue. Dropping it tells them to end.
-    queue: Option<SyncSender<Command>>,
+    /// The commands of the next pipeline, and their size.
+    batch: Vec<Command>,
+    batch_bytes: usize,
+    /// Passes a pipeline to an idle worker. Dropping it tells the workers to end.
+    queue: Option<SyncSender<Vec<Command>>>,
     workers: Vec<JoinHandle<anyhow::Result<()>>>,
     shared: Arc<SharedLoaderState>,
 }
@@ -72,7 +73,7 @@ struct KeyLoadWorker {
 impl ParallelKeyLoader {
     /// Starts `connections` worker threads, each with its own connection to the cluster.
     pub(crate) fn new(target: &Target, connections: usize, report: &ImportReport) -> anyhow::Result<ParallelKeyLoader> {
-        let (queue, commands) = sync_channel(COMMAND_QUEUE_CAPACITY);
+        let (queue, commands) = sync_channel(0);
         let commands = Arc::new(Mutex::new(commands));
         let date = cluster_time_ms(&mut target.connect()?).ok().map(|ms| (ms, Instant::now()));
         let shared = Arc::new(SharedLoaderState { report: report.clone(), lost_at: Mutex::default(), date });
@@ -91,6 +92,8 @@ impl ParallelKeyLoader {
         Ok(ParallelKeyLoader {
             target: target.clone(),
             databases: KnownTargetDatabases::default(),
+            batch: Vec::new(),
+            batch_bytes: 0,
             queue: Some(queue),
             workers,
             shared,
@@ -106,7 +109,17 @@ impl ParallelKeyLoader {
     /// lost.
     pub(crate) fn queue_restore(&mut self, command: Command) -> anyhow::Result<()> {
         self.databases.check_database_exists(&self.target, command.database)?;
-        if self.queue.as_ref().is_none_or(|queue| queue.send(command).is_err()) {
+        self.batch_bytes += command.memory_bytes();
+        self.batch.push(command);
+        let is_full = self.batch.len() >= PIPELINE_COMMANDS_MAX || self.batch_bytes >= PIPELINE_TARGET_BYTES;
+        if is_full { self.send_queued() } else { Ok(()) }
+    }
+
+    /// Passes the queued commands to a worker, without waiting for their execution. Call it before a wait for the source.
+    pub(crate) fn send_queued(&mut self) -> anyhow::Result<()> {
+        let batch = std::mem::take(&mut self.batch);
+        self.batch_bytes = 0;
+        if !batch.is_empty() && self.queue.as_ref().is_none_or(|queue| queue.send(batch).is_err()) {
             return Err(self.join_failed_workers());
         }
         Ok(())
@@ -114,6 +127,7 @@ impl ParallelKeyLoader {
 
     /// Waits until all commands are executed.
     pub(crate) fn finish(mut self) -> anyhow::Result<()> {
+        self.send_queued()?;
         self.queue = None;
         while let Some(worker) = self.workers.pop() {
             worker.join().map_err(|_| anyhow!("a thread has panicked"))??;
@@ -143,19 +157,18 @@ impl ParallelKeyLoader {
 /// restored the original expiry times.
 impl Drop for ParallelKeyLoader {
     fn drop(&mut self) {
+        // The import has failed already, and reports that error.
+        _ = self.send_queued();
         self.queue = None;
         self.workers.drain(..).for_each(|worker| drop(worker.join()));
     }
 }
 
 impl KeyLoadWorker {
-    fn run(mut self, queue: &Mutex<Receiver<Command>>) -> anyhow::Result<()> {
+    fn run(mut self, queue: &Mutex<Receiver<Vec<Command>>>) -> anyhow::Result<()> {
         let mut reader = Connection::to_cluster(&self.target);
         loop {
-            let batch = next_batch(&queue.lock().unwrap_or_else(PoisonError::into_inner));
-            if batch.is_empty() {
-                return Ok(());
-            }
+            let Ok(batch) = queue.lock().unwrap_or_else(PoisonError::into_inner).recv() else { return Ok(()) };
             let until = Instant::now() + RETRY_TIMEOUT;
             let (first_writes, mut is_repeated) =
                 (self.shared.report.probe_preexisting_keys(&batch, &mut reader)?, false);
@@ -231,17 +244,4 @@ fn connect_with_per_key_order(target: &Target) -> anyhow::Result<Client> {
     // connection.
     _ = client.call(&["KV.ORDER", "KEY"]);
     Ok(client)
-}
-
-/// Takes the commands for a worker's next pipeline. Waits for the first command, then adds those already queued until `PIPELINE_COMMANDS_MAX` or
-/// `PIPELINE_TARGET_BYTES` is reached. Returns no commands once the queue is closed and empty.
-fn next_batch(queue: &Receiver<Command>) -> Vec<Command> {
-    let mut batch: Vec<Command> = queue.recv().into_iter().collect();
-    let mut bytes = batch.iter().map(Command::memory_bytes).sum::<usize>();
-    while !batch.is_empty() && batch.len() < PIPELINE_COMMANDS_MAX && bytes < PIPELINE_TARGET_BYTES {
-        let Ok(command) = queue.try_recv() else { break };
-        bytes += command.memory_bytes();
-        batch.push(command);
-    }
-    batch
 }

@@ -1,6 +1,6 @@
 //! Reads an RDB and restores its keys in the cluster.
 
-use std::cell::Cell;
+use std::cell::{Cell, RefCell};
 use std::io::Read;
 use std::time::{Duration, Instant};
 
@@ -43,13 +43,14 @@ pub(crate) fn load_rdb_snapshot(
     note: &mut dyn FnMut(&Key) -> anyhow::Result<()>,
 ) -> anyhow::Result<LoadedRdb> {
     let report = applier.report().clone();
-    let mut loader = ParallelKeyLoader::new(&options.target, options.connections, &report)?;
+    let loader = RefCell::new(ParallelKeyLoader::new(&options.target, options.connections, &report)?);
     let mut reader = FileReader::new(applier.string_bytes_max());
     reader.keep_values();
     reader.keep_module_data();
     let (mut chunk, keys) = (vec![0; READ_CHUNK_BYTES], Cell::new(progress.keys));
     let mut feed = |reader: &mut FileReader| {
         report.check_interrupt()?;
+        loader.borrow_mut().send_queued()?;
         let count = source.read(&mut chunk)?;
         ensure!(count > 0, "the RDB is cut off: its last bytes are missing");
         reader.feed(&chunk[..count]);
@@ -85,7 +86,7 @@ pub(crate) fn load_rdb_snapshot(
                 };
                 let value =
                     PendingRdbValue { key, deadline_ms, version, kind, deadlines, directory: &options.directory };
-                load_key(&value, &mut reader, &mut feed, (applier, &mut loader), options)?;
+                load_key(&value, &mut reader, &mut feed, (applier, &loader), options)?;
                 note(key)?;
                 keys.set(keys.get() + 1);
             }
@@ -99,7 +100,7 @@ pub(crate) fn load_rdb_snapshot(
     }
     progress.keys = keys.get();
     operator.show(&ImportPhase::Loading(*progress));
-    loader.finish()?;
+    loader.into_inner().finish()?;
     Ok(LoadedRdb { rest: reader.rest().to_vec(), database: stream_database, unread_indexes })
 }
 
@@ -120,7 +121,7 @@ fn load_key(
     value @ PendingRdbValue { key, deadline_ms, deadlines, .. }: &PendingRdbValue<'_>,
     reader: &mut FileReader,
     feed: &mut RdbFeeder<'_>,
-    (applier, loader): (&mut TransactionApplier, &mut ParallelKeyLoader),
+    (applier, loader): (&mut TransactionApplier, &RefCell<ParallelKeyLoader>),
     options: &Options,
 ) -> anyhow::Result<()> {
     let (refusals, empty_keys) = (applier.report().refused_command_count(), applier.report().empty_key_count());
@@ -132,7 +133,7 @@ fn load_key(
     };
     match copied.with_context(|| format!("the key {key}"))? {
         Some(command) if command.memory_bytes() <= QUEUED_COMMAND_BYTES_MAX.min(applier.value_bytes_max()) => {
-            return loader.queue_restore(command);
+            return loader.borrow_mut().queue_restore(command);
         }
         Some(command) => applier.apply_in_transactions(vec![command], None)?,
         None if applier.report().empty_key_count() > empty_keys => return Ok(()),
@@ -141,7 +142,7 @@ fn load_key(
     if applier.report().refused_command_count() > refusals {
         applier.report().record_skipped_key(SkipReason::Refused);
     } else if let Some(ms) = deadline_ms.filter(|_| !applier.adds_only_missing_keys()) {
-        loader.count_if_expired(deadlines.key_deadline_to_write(ms));
+        loader.borrow().count_if_expired(deadlines.key_deadline_to_write(ms));
     }
     Ok(())
 }
