@@ -2,7 +2,7 @@
 //!
 //! ```text
 //!  thread "rdb":     waits for its turn ──> watches the client and the disk ──> sends the file as the client reads it
-//!  thread "export":                         backup ──> restore ──> file, all in DIR/rdb-export/
+//!  thread "export":                         snapshot ──> engine ──> file, all in DIR/rdb-export/
 //! ```
 //!
 //! The file is complete before its first byte is sent, because only until then can the client be told an error. Nothing here may stop the
@@ -175,8 +175,14 @@ impl Transfer {
         fs::create_dir(scratch).with_context(|| format!("cannot create {}", scratch.display()))?;
         let mut cluster = SourceCluster::new(own_node(self.mailbox.clone()), &parse_cluster_id, READ_BYTES_PER_SECOND);
         cluster.is_cancelled = is_cancelled;
-        let export =
-            NodeExport { cluster, scratch, engine_memory_bytes: *engine_memory_bytes, key_bytes_max: *key_bytes_max };
+        let log = |line: &str| tracing::info!("an .rdb file for a client: {line}");
+        let export = NodeExport {
+            cluster,
+            scratch,
+            log,
+            engine_memory_bytes: *engine_memory_bytes,
+            key_bytes_max: *key_bytes_max,
+        };
         if self.request.is_functions_only { export.write_functions() } else { export.write_all() }
     }
 

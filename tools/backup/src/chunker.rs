@@ -7,9 +7,8 @@
 use std::hash::Hasher;
 use std::sync::{Arc, Mutex};
 
-use dstore_storage::layout::{key, local, tag};
 use dstore_storage::snapshot::{Records, Stage};
-use dstore_storage::{EngineError, RangeId, WriteOp};
+use dstore_storage::{EngineError, WriteOp};
 use siphasher::sip::SipHasher13;
 
 use crate::chunk::ChunkId;
@@ -25,7 +24,7 @@ const AVERAGE_CHUNK_BYTES: u64 = 1 << 20;
 /// The chunker ends a chunk at this size even if it has found no content-defined boundary. This affects about one chunk in 3,000.
 const CHUNK_BYTES_MAX: usize = 8 << 20;
 
-/// The chunks that a `Chunker` has stored so far, and its progress counters.
+/// The counters of a range's download, and the chunks that its `Chunker` has stored so far.
 #[derive(Debug, Default)]
 pub(crate) struct ChunkProgress {
     pub(crate) chunks: Vec<ChunkId>,
@@ -46,7 +45,6 @@ pub(crate) struct ChunkProgress {
 
 /// A chunker: splits the records of one range into chunks, and writes them to the store.
 pub(crate) struct Chunker {
-    range: RangeId,
     store: Arc<Store>,
     /// The initial state of the hash that places the boundaries.
     hasher: SipHasher13,
@@ -63,9 +61,9 @@ fn is_chunk_boundary(mut hasher: SipHasher13, key: &[u8], bytes: usize) -> bool 
 }
 
 impl Chunker {
-    pub(crate) fn new(range: RangeId, store: Arc<Store>, progress: Arc<Mutex<ChunkProgress>>) -> Chunker {
+    pub(crate) fn new(store: Arc<Store>, progress: Arc<Mutex<ChunkProgress>>) -> Chunker {
         let hasher = SipHasher13::new_with_key(&store.location().key().map_or([0; 16], BackupKey::chunk_boundary_key));
-        Chunker { range, store, hasher, records: Vec::new(), progress }
+        Chunker { store, hasher, records: Vec::new(), progress }
     }
 
     fn store_chunk(&mut self) -> Result<(), EngineError> {
@@ -88,21 +86,10 @@ impl Chunker {
             }
         }
     }
-
-    fn add_record_to_progress(&self, key: &[u8], value: &[u8]) {
-        if key::is_users(key) {
-            lock(&self.progress).keys += u64::from(key::is_head(key).unwrap_or(false));
-        } else if key.starts_with(&[tag::RECEIPT]) {
-            lock(&self.progress).has_receipts = true;
-        } else if local::count_span(self.range).contains(&key.to_vec()) {
-            lock(&self.progress).keys_total += local::decode_count(value).unwrap_or(0);
-        }
-    }
 }
 
 impl Stage for Chunker {
     fn put(&mut self, key: &[u8], value: &[u8]) -> Result<(), EngineError> {
-        self.add_record_to_progress(key, value);
         let before = self.records.len();
         if before == 0 {
             lock(&self.progress).starts.push(encode_chunk_first_key(key));
@@ -121,6 +108,8 @@ impl Stage for Chunker {
 
 #[cfg(test)]
 mod tests {
+    use dstore_storage::layout::key;
+
     use super::*;
     use crate::files::AccessMode;
     use crate::location::StoreLocation;
@@ -128,7 +117,7 @@ mod tests {
     /// Stores these records, and returns the chunks and the bytes written.
     fn chunk_records(store: &Arc<Store>, records: impl Iterator<Item = (u32, u8)>) -> (Vec<ChunkId>, u64) {
         let progress = Arc::new(Mutex::new(ChunkProgress::default()));
-        let mut chunker = Chunker::new(RangeId(1), store.clone(), progress.clone());
+        let mut chunker = Chunker::new(store.clone(), progress.clone());
         for (number, byte) in records {
             chunker.put(&key::encode(0, &number.to_be_bytes()), &[byte; 1000]).unwrap();
         }

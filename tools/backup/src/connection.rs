@@ -5,6 +5,7 @@ use std::time::Duration;
 use anyhow::bail;
 use dstore_resp::Reply;
 use dstore_resp_client::{Client, ErrorReply, Target, is_auth_error};
+use dstore_storage::EngineError;
 
 use crate::error::StoreError;
 
@@ -50,5 +51,10 @@ pub(crate) fn error_with_code(code: &str, why: impl std::fmt::Display) -> ErrorR
 /// Whether an error is permanent: neither a retry nor another node will help.
 pub(crate) fn is_permanent_error(error: &anyhow::Error) -> bool {
     let is_unknown_command = ErrorReply::of(error).is_some_and(|reply| reply.text().starts_with("ERR unknown command"));
-    error.is::<StoreError>() || error.is::<Cancelled>() || is_auth_error(error) || is_unknown_command
+    is_destination_error(error) || error.is::<Cancelled>() || is_auth_error(error) || is_unknown_command
+}
+
+/// Whether the place that gets the records has failed, and not the node that sends them.
+pub(crate) fn is_destination_error(error: &anyhow::Error) -> bool {
+    error.is::<StoreError>() || error.is::<EngineError>()
 }

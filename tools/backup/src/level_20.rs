@@ -27,7 +27,7 @@ impl BackupSession<'_> {
         &mut self,
         node: (&str, &mut Client),
         cluster_id: &str,
-        download: &BackupDownload,
+        download: &BackupDownload<'_>,
     ) -> Option<(u32, anyhow::Result<Vec<RangeBackup>>)> {
         match self.back_up_single_range(node, cluster_id, download) {
             Err(error) if has_error_code(&error, SHARDED_ERROR_CODE) => None,
@@ -39,7 +39,7 @@ impl BackupSession<'_> {
         &mut self,
         (node, client): (&str, &mut Client),
         cluster_id: &str,
-        download: &BackupDownload,
+        download: &BackupDownload<'_>,
     ) -> anyhow::Result<RangeBackup> {
         let [(range, start)] = &fetch_range_start_keys(client)?[..] else { bail!("it does not name one range") };
         let position @ [index, term, _] = begin_snapshot(client, *range)?;

@@ -22,9 +22,9 @@
 //! | `point` | [`RestorePoint`]: consistent log positions of all ranges |
 //! | `chunker` | cuts records into chunks, so that equal data makes equal chunks |
 //! | `connection` | connects to a node, and interprets its replies |
-//! | `take` | takes a backup of a running cluster |
+//! | `take` | takes a backup of a running cluster, or copies its snapshot into an engine |
 //! | `level_20` | backs up an unsplit cluster; `follow`, `continuous` and `changed_keys` have such a module too |
-//! | `download` | reads the snapshot of a range, and stores its chunks |
+//! | `download` | reads the snapshot of a range |
 //! | `parallel` | works on several ranges at the same time |
 //! | `continuous` | [`archive_continuously`]: resumes an archive, or begins one with a new backup |
 //! | `follow` | archives the log of a running cluster |
@@ -125,7 +125,7 @@ pub use self::reporter::BackupStatusReporter;
 pub use self::retention::Retention;
 pub use self::spool::Spool;
 pub use self::store::Store;
-pub use self::take::{BackupProgress, ClusterMembers, CompletedBackup, SourceCluster};
+pub use self::take::{BackupProgress, ClusterMembers, CompletedBackup, SourceCluster, copy_snapshot};
 pub use self::timeline::{
     ChangeReader, ClientChange, DefinitionRemoval, DeletedKeys, DeletionBurst, Event, EventFilter, EventsInPeriod,
     KeyChange, KeyHistoryExtent, KeyHistoryItem, KeyRecords, KeyState, Period, RemovalCause, TailItem,

@@ -1,4 +1,4 @@
-//! [`take_backup`]: takes a backup of a running cluster.
+//! [`take_backup`]: takes a backup of a running cluster. [`copy_snapshot`] puts the same records into an engine.
 //!
 //! The nodes freeze all ranges at log positions that together form a consistent state (a [`RestorePoint`]), which has every write that was
 //! acknowledged before. The ranges are downloaded in parallel through one node, chunk by chunk. If that node fails, the backup restarts on
@@ -14,14 +14,15 @@ use anyhow::{Context, bail, ensure};
 use bytes::Bytes;
 use dstore_resp::Reply;
 use dstore_resp_client::{Client, RETRY_INTERVAL, Target};
-use dstore_storage::RangeId;
 use dstore_storage::layout::Stamp;
+use dstore_storage::{Engine, RangeId};
 
 use crate::archive_reporter::{ArchiveReporter, BackupTask};
-use crate::connection::{Cancelled, dial, is_permanent_error, node_time_ms, parse_u64_array_reply, parse_u64_reply};
+use crate::connection::{
+    Cancelled, dial, is_destination_error, is_permanent_error, node_time_ms, parse_u64_array_reply, parse_u64_reply,
+};
 use crate::divergence::check_archive_not_diverged;
-use crate::download::BackupDownload;
-use crate::error::StoreError;
+use crate::download::{BackupDownload, Destination};
 use crate::files::now_ms;
 use crate::gaps::Gap;
 use crate::log_source::is_error_reply;
@@ -200,25 +201,8 @@ pub(crate) fn take_backup(
             Err(error) if is_error_reply(&error) => {}
             Err(error) => return session.count_if_node_failed(&node, Err(error)),
         }
-        let download = BackupDownload::new(store.clone(), session.cluster.bytes_per_second);
-        let (format, taken) =
-            session.back_up_if_unsplit((&node, &mut client), &cluster, &download).unwrap_or_else(|| {
-                (FORMAT_MULTI_RANGE, session.back_up_all_ranges((&node, &mut client), &cluster, &download))
-            });
-        session.written_bytes += download.sum_progress_counter(|progress| progress.written_bytes);
-        let manifest = taken.and_then(|ranges| {
-            let manifest = Manifest {
-                format,
-                began_ms,
-                cluster,
-                ranges,
-                begins_archive: false,
-                is_by_node: session.cluster.is_own_node,
-                is_at_first_split: false,
-                has_end_records: false,
-            };
-            let manifest = manifest.with_recovery_epoch();
-            manifest.check_covers_all_keys().map_err(anyhow::Error::msg)?;
+        let taken = session.download((&node, &mut client), cluster, began_ms, Destination::Store(store));
+        let manifest = taken.and_then(|manifest| {
             store.check_same_era(manifest.cluster_id(), Stamp::from_u64(manifest.last_stamp()))?;
             check_archive_not_diverged(store, &manifest, || dial(&session.cluster.target, &node))?;
             Ok(manifest)
@@ -226,6 +210,26 @@ pub(crate) fn take_backup(
         session.count_if_node_failed(&node, manifest)
     })?;
     Ok(CompletedBackup { manifest, written_bytes: session.written_bytes })
+}
+
+/// Copies the records that a backup would have into an engine without data. The manifest describes them, and names no chunks.
+///
+/// # Errors
+///
+/// The engine fails, the user may not take backups, or no node answers for a minute.
+pub fn copy_snapshot(
+    engine: &dyn Engine,
+    cluster: &SourceCluster<'_>,
+    show: &mut dyn FnMut(&BackupProgress<'_>),
+) -> anyhow::Result<Manifest> {
+    let began_ms = cluster.now_ms()?;
+    // Each attempt covers all keys, so it replaces those of the attempts before it.
+    BackupSession::new(cluster, show).retry(BACKUP_STALL_TIMEOUT, |session| {
+        session.cluster.check_not_cancelled()?;
+        let (node, cluster, mut client) = session.connect()?;
+        let manifest = session.download((&node, &mut client), cluster, began_ms, Destination::Engine(engine));
+        session.count_if_node_failed(&node, manifest)
+    })
 }
 
 /// Asks the cluster for a complete restore point: one log position for every range, which together form a consistent state. Also returns a
@@ -347,12 +351,40 @@ impl<'a> BackupSession<'a> {
         Err(last.unwrap_or_else(|| anyhow::anyhow!("no address of a node is given")))
     }
 
+    /// Makes one attempt to download all data through a node of the cluster with the id `cluster`.
+    fn download(
+        &mut self,
+        (node, client): (&str, &mut Client),
+        cluster: String,
+        began_ms: u64,
+        destination: Destination<'_>,
+    ) -> anyhow::Result<Manifest> {
+        let download = BackupDownload::new(destination, self.cluster.bytes_per_second);
+        let (format, ranges) = self
+            .back_up_if_unsplit((node, client), &cluster, &download)
+            .unwrap_or_else(|| (FORMAT_MULTI_RANGE, self.back_up_all_ranges((node, client), &cluster, &download)));
+        self.written_bytes += download.sum_progress_counter(|progress| progress.written_bytes);
+        let manifest = Manifest {
+            format,
+            began_ms,
+            cluster,
+            ranges: ranges?,
+            begins_archive: false,
+            is_by_node: self.cluster.is_own_node,
+            is_at_first_split: false,
+            has_end_records: false,
+        };
+        let manifest = manifest.with_recovery_epoch();
+        manifest.check_covers_all_keys().map_err(anyhow::Error::msg)?;
+        Ok(manifest)
+    }
+
     /// Downloads and stores the snapshots of all ranges, taken at one consistent restore point.
     fn back_up_all_ranges(
         &mut self,
         (node, client): (&str, &mut Client),
         cluster_id: &str,
-        download: &BackupDownload,
+        download: &BackupDownload<'_>,
     ) -> anyhow::Result<Vec<RangeBackup>> {
         let (backup, target) = (OpenBackup::open(client)?, &self.cluster.target);
         let (point, starts) = request_restore_point(client)?;
@@ -408,7 +440,7 @@ impl<'a> BackupSession<'a> {
     /// Increments the failure count of `node` if `result` is an error. Errors from the backup store do not count against the node.
     pub(crate) fn count_if_node_failed<T>(&mut self, node: &str, result: anyhow::Result<T>) -> anyhow::Result<T> {
         if let Err(error) = &result {
-            if error.is::<StoreError>() {
+            if is_destination_error(error) {
                 return result;
             }
             *self.failures.entry(node.to_owned()).or_default() += 1;
@@ -423,7 +455,7 @@ impl<'a> BackupSession<'a> {
     }
 
     /// Shows how far the download has come. Fails if the backup was cancelled.
-    pub(crate) fn report_progress(&mut self, node: &str, download: &BackupDownload) -> anyhow::Result<()> {
+    pub(crate) fn report_progress(&mut self, node: &str, download: &BackupDownload<'_>) -> anyhow::Result<()> {
         if let Some(error) = self.cluster.spool.take_spooling_error() {
             (self.show)(&BackupProgress::NoSpool(&error.to_string()));
         }

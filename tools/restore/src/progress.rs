@@ -17,7 +17,9 @@ pub(crate) struct ProgressLine {
     bar: ProgressBar,
     began: Instant,
     last_shown: Instant,
-    /// Set only for work within a node, which prints nothing, and which this flag cancels.
+    /// Prints a line that stays.
+    print: fn(&str),
+    /// Set only for work within a node, which this flag cancels.
     is_cancelled: Option<Arc<AtomicBool>>,
 }
 
@@ -25,13 +27,20 @@ impl ProgressLine {
     pub(crate) fn new() -> ProgressLine {
         let bar = ProgressBar::with_draw_target(None, ProgressDrawTarget::stderr_with_hz(4));
         bar.set_style(ProgressStyle::with_template("{msg}").expect("the template is constant"));
-        ProgressLine { bar, began: Instant::now(), last_shown: Instant::now(), is_cancelled: None }
+        let print = |text: &str| say(&format!("{text}\n"));
+        ProgressLine { bar, began: Instant::now(), last_shown: Instant::now(), print, is_cancelled: None }
     }
 
-    /// Creates one that shows nothing, for work that another thread may cancel.
-    pub(crate) fn silent(is_cancelled: Arc<AtomicBool>) -> ProgressLine {
+    /// Creates one for work within a node. It writes its lines to `log`, and another thread may cancel the work.
+    pub(crate) fn within_node(log: fn(&str), is_cancelled: Arc<AtomicBool>) -> ProgressLine {
         let now = Instant::now();
-        ProgressLine { bar: ProgressBar::hidden(), began: now, last_shown: now, is_cancelled: Some(is_cancelled) }
+        ProgressLine {
+            bar: ProgressBar::hidden(),
+            began: now,
+            last_shown: now,
+            print: log,
+            is_cancelled: Some(is_cancelled),
+        }
     }
 
     /// Whether the work should end early.
@@ -61,9 +70,7 @@ impl ProgressLine {
 
     /// Prints a message that later progress updates do not overwrite.
     pub(crate) fn print_message(&self, text: &str) {
-        if self.is_cancelled.is_none() {
-            self.bar.suspend(|| say(&format!("{text}\n")));
-        }
+        self.bar.suspend(|| (self.print)(text));
     }
 }
 

@@ -14,6 +14,7 @@ pub mod command_file;
 pub mod compare;
 pub mod conditional;
 pub mod key_set;
+pub mod rate_limit;
 pub mod scan;
 pub mod selection;
 pub mod staging;

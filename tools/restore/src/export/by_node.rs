@@ -1,13 +1,13 @@
 //! [`NodeExport`]: the export that a node runs in its own process, for `redis-cli --rdb`.
 //!
-//! It writes the same file as `dstore export FILE` without options. But it prints nothing, keeps within memory limits, can be cancelled, and
+//! It writes the same file as `dstore export FILE` without options. But it logs its progress, keeps within memory limits, can be cancelled, and
 //! fails if the file lacks anything, because its client can be told no warnings.
 
 use std::fs::File;
 use std::path::Path;
 
 use anyhow::{anyhow, bail};
-use dstore_backup::{SourceCluster, StoreLocation, store_backup};
+use dstore_backup::SourceCluster;
 use dstore_rdb::functions_in;
 use dstore_resp::Reply;
 use dstore_storage_rocksdb::{RocksEngine, RocksOptions};
@@ -15,7 +15,7 @@ use dstore_transfer::selection::Selection;
 
 use super::write::{ExportSummary, RdbOptions, RdbSource, write_rdb_file};
 use crate::progress::ProgressLine;
-use crate::restore::BackupSelection;
+use crate::restore::copy_running_cluster;
 
 /// The export reads each table file once, and a node has few descriptors to spare.
 const OPEN_FILES_MAX: usize = 32;
@@ -30,6 +30,8 @@ pub struct NodeExport<'a> {
     pub engine_memory_bytes: usize,
     /// The size of the largest key that may be loaded into memory.
     pub key_bytes_max: usize,
+    /// Writes a line of progress to the node's log.
+    pub log: fn(&str),
 }
 
 impl NodeExport<'_> {
@@ -39,17 +41,14 @@ impl NodeExport<'_> {
     ///
     /// The cluster does not answer, the disk fails, the file would be incomplete, or the export was cancelled.
     pub fn write_all(&self) -> anyhow::Result<File> {
-        let place = StoreLocation::directory(self.scratch.join("backup"));
-        store_backup(&place, &self.cluster, &mut |_| ())?;
-        let (store, plan) = BackupSelection::default().open(&place)?;
         let memory_bytes = self.engine_memory_bytes;
         let options = RocksOptions { memory_bytes, open_files_max: OPEN_FILES_MAX, ..RocksOptions::default() };
         let engine = RocksEngine::open(&self.scratch.join("data"), &options)?;
-        let restored = plan.restore_as_single_range(&store, &engine, &mut self.progress())?;
+        let restored = copy_running_cluster(&self.cluster, &engine, &mut self.progress())?;
         self.write(RdbSource::Restored(&engine, restored.last, &Selection::default()))
     }
 
-    /// Writes only the function libraries. That needs no backup.
+    /// Writes only the function libraries. That needs no snapshot.
     ///
     /// # Errors
     ///
@@ -62,7 +61,7 @@ impl NodeExport<'_> {
     }
 
     fn progress(&self) -> ProgressLine {
-        ProgressLine::silent(self.cluster.is_cancelled.clone())
+        ProgressLine::within_node(self.log, self.cluster.is_cancelled.clone())
     }
 
     fn write(&self, source: RdbSource<'_>) -> anyhow::Result<File> {

@@ -75,3 +75,30 @@ impl View for OfflineView<'_> {
         dstore_kv::key_count(self, RangeId(1), db)
     }
 }
+
+/// An [`OfflineView`] for a command on one key, whose head record the caller has at hand. Looking that up again would cost more than the
+/// command on a small value.
+pub(crate) struct ViewAtHead<'a> {
+    pub(crate) rest: OfflineView<'a>,
+    pub(crate) data_key: &'a [u8],
+    pub(crate) record: &'a [u8],
+}
+
+impl View for ViewAtHead<'_> {
+    fn get(&self, key: &[u8]) -> Result<Option<Bytes>, ViewError> {
+        if key == self.data_key { Ok(Some(Bytes::copy_from_slice(self.record))) } else { self.rest.get(key) }
+    }
+
+    fn scan(
+        &self,
+        span: std::ops::Range<&[u8]>,
+        direction: Direction,
+        visit: &mut Visitor<'_>,
+    ) -> Result<(), ViewError> {
+        self.rest.scan(span, direction, visit)
+    }
+
+    fn key_count(&self, db: u8) -> Result<u64, ViewError> {
+        self.rest.key_count(db)
+    }
+}

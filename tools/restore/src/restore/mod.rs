@@ -13,6 +13,7 @@ mod merge;
 mod moment;
 mod part;
 pub(crate) mod partial;
+mod running;
 mod selection;
 mod unsplit;
 
@@ -37,11 +38,12 @@ use dstore_storage::{Engine, EngineError, Reader};
 use dstore_storage_rocksdb::{RocksEngine, RocksOptions};
 use indicatif::{HumanBytes, HumanCount};
 
-pub(crate) use self::data::{OfflineView, with_limited_read_context, with_read_context};
+pub(crate) use self::data::{OfflineView, ViewAtHead, with_limited_read_context, with_read_context};
 pub(crate) use self::definitions::SearchDefinitions;
 use self::merge::{MultiRangeRestore, key_count};
 pub(crate) use self::moment::TimestampCutoff;
 use self::part::NodeRestorePart;
+pub(crate) use self::running::copy_running_cluster;
 pub(crate) use self::selection::{BackupSelection, name_prefix};
 use self::unsplit::SingleRangeRestore;
 use crate::debug::recover::write_batch_with_retries;
