@@ -61,6 +61,7 @@ use crate::archive_losses::ArchiveLosses;
 use crate::archive_wait::{STALE_ARCHIVE_MS, wait_for_cluster_time};
 use crate::cluster_choice::{ClusterArg, ClusterChoice};
 use crate::definition_name::DefinitionName;
+use crate::progress::ProgressLine;
 use crate::restore::{TimestampCutoff, backup_by_name_prefix, name_prefix, newest_backup_at_or_before, partial};
 use crate::undo::revert::{
     MergeScope, UndoOptions, UndoSource as _, has_eviction_enabled, is_mergeable, read_cluster_id_and_time,
@@ -410,10 +411,12 @@ impl Undo {
     /// Counts the old keys of each database that has any. Also returns whether any has a type that can be merged.
     fn count_old_keys(state: &KeyspaceAtCutoff, scope: &UndoKeyFilter) -> anyhow::Result<(BTreeMap<u8, u64>, bool)> {
         let (mut counts, mut has_mergeable) = (BTreeMap::new(), false);
+        let mut line = ProgressLine::new();
         for db in scope.databases.iter().copied() {
             state.for_each_key(scope, db, |_, old| {
                 has_mergeable |= is_mergeable(old.kind);
                 *counts.entry(db).or_default() += 1;
+                line.show(|_| format!("counting the keys: {} so far", HumanCount(counts.values().sum())));
                 Ok(())
             })?;
         }

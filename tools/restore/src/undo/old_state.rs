@@ -3,7 +3,7 @@
 
 use std::collections::BTreeSet;
 use std::ops::ControlFlow;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU8, Ordering};
 use std::sync::{Mutex, PoisonError};
 
 use anyhow::{Context as _, bail};
@@ -60,6 +60,8 @@ pub(super) struct KeyspaceAtCutoff {
     is_mistake_known: AtomicBool,
     /// Those that were emptied at any time after the target time. Only a merge records them.
     flushed_since_cutoff: SpanSet,
+    /// A bit for each kind of [`Mark`] that was ever set. Most undos set none, and need not look them up for each key.
+    mark_kinds: AtomicU8,
 }
 
 impl KeyspaceAtCutoff {
@@ -78,15 +80,18 @@ impl KeyspaceAtCutoff {
             flushed_in_mistake: SpanSet::default(),
             is_mistake_known: AtomicBool::new(false),
             flushed_since_cutoff: SpanSet::default(),
+            mark_kinds: AtomicU8::new(0),
         }
     }
 
     pub(super) fn set_mark(&self, mark: Mark, parts: &[&[u8]]) -> anyhow::Result<()> {
+        self.mark_kinds.fetch_or(1 << mark as u8, Ordering::SeqCst);
         Ok(write_batch_with_retries(&self.engine, &[WriteOp::Put { key: mark.key(parts), value: Bytes::new() }])?)
     }
 
     fn has_mark(&self, mark: Mark, parts: &[&[u8]]) -> anyhow::Result<bool> {
-        Ok(self.engine.get(&mark.key(parts))?.is_some())
+        let may_exist = self.mark_kinds.load(Ordering::SeqCst) & (1 << mark as u8) != 0;
+        Ok(may_exist && self.engine.get(&mark.key(parts))?.is_some())
     }
 
     /// Protects a client's change after `--keep-after` from being reverted by the undo. Only deletions, flushes, and writes to streams and
