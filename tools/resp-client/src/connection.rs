@@ -38,7 +38,7 @@ impl std::fmt::Display for FailedSide {
 /// A connection to a source Redis server or to the target cluster, which reconnects after failures.
 pub struct Connection {
     side: FailedSide,
-    open: Box<dyn Fn() -> anyhow::Result<Client> + Send>,
+    open: Arc<dyn Fn() -> anyhow::Result<Client> + Send + Sync>,
     patience: Duration,
     /// The open connection, if any, and its selected database. A connection is stored here only after all its replies have been read.
     client: Option<(Client, u64)>,
@@ -47,20 +47,28 @@ pub struct Connection {
 
 impl Connection {
     /// A connection to a source server, which `open` makes. A failing command is retried for the duration `patience`, and at least once.
-    pub fn to_source(open: impl Fn() -> anyhow::Result<Client> + Send + 'static, patience: Duration) -> Connection {
-        Connection { side: FailedSide::Source, open: Box::new(open), patience, client: None, messenger: None }
+    pub fn to_source(
+        open: impl Fn() -> anyhow::Result<Client> + Send + Sync + 'static,
+        patience: Duration,
+    ) -> Connection {
+        Connection { side: FailedSide::Source, open: Arc::new(open), patience, client: None, messenger: None }
     }
 
     /// A connection to any node of a cluster. It is opened at its first use.
     pub fn to_cluster(target: &Target) -> Connection {
         let target = target.clone();
-        let open = Box::new(move || target.connect_within(Duration::ZERO));
+        let open = Arc::new(move || target.connect_within(Duration::ZERO));
         Connection { side: FailedSide::Cluster, open, patience: RETRY_TIMEOUT, client: None, messenger: None }
     }
 
     /// A connection to the server that an export writes to.
     pub fn to_export_target(target: &Target) -> Connection {
         Connection { side: FailedSide::ExportTarget, ..Connection::to_cluster(target) }
+    }
+
+    /// Another connection to the same server, with the same patience. It is opened at its first use.
+    pub fn another(&self) -> Connection {
+        Connection { open: self.open.clone(), client: None, messenger: self.messenger.clone(), ..*self }
     }
 
     /// Makes the connection retry a failing command only once.

@@ -13,7 +13,7 @@ use crate::command_file::CommandFile;
 const MEMORY_BYTES_MAX: usize = 16 << 20;
 const KEY_OVERHEAD_BYTES: usize = 96;
 /// Number of keys that are read from a server in one batch.
-pub const KEYS_PER_READ_BATCH: usize = 100;
+pub const KEYS_PER_READ_BATCH: usize = 256;
 
 /// A set of keys that spills to disk. Only the keys in memory are deduplicated, so a key that is inserted again after a spill appears
 /// twice.

@@ -26,7 +26,7 @@ impl KeyspaceScan {
         KeyspaceScan { selection: selection.clone(), databases: None, cursor: Bytes::from_static(b"0") }
     }
 
-    /// Fetches the next page of the scan, and returns its database and keys. Returns `None` once all databases are scanned.
+    /// Fetches the next page of the scan, and returns its database and keys, sorted. Returns `None` once all databases are scanned.
     pub fn next_key_page(&mut self, connection: &mut Connection) -> anyhow::Result<Option<(u64, Vec<Bytes>)>> {
         let databases = match &mut self.databases {
             Some(databases) => databases,
@@ -45,6 +45,8 @@ impl KeyspaceScan {
         }
         self.cursor = cursor;
         keys.retain(|name| self.selection.selects(database, name));
+        // A cluster sends neighbouring commands of a pipeline together if their keys are in one range.
+        keys.sort_unstable();
         Ok(Some((database, keys)))
     }
 }
