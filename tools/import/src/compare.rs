@@ -6,7 +6,6 @@ use std::collections::BTreeSet;
 use std::fs::File;
 
 use bytes::Bytes;
-use dstore_rdb::Kind;
 use dstore_resp::{Reply, hash_slot};
 use dstore_resp_client::reply::unexpected_reply_error;
 use dstore_resp_client::{
@@ -15,7 +14,7 @@ use dstore_resp_client::{
 };
 use dstore_transfer::command::Key;
 use dstore_transfer::compare::{
-    FetchedValue, KeyDigest, download_dumps, mark_incomplete_vector_dumps, read_cluster_digests, read_key_digests,
+    FetchedValue, KeyDigest, download_dumps, mark_incomplete_dumps, read_cluster_digests, read_key_digests,
     read_next_integer_reply,
 };
 use dstore_transfer::pages::PageReader;
@@ -30,9 +29,6 @@ use crate::source::SourceServer;
 
 /// Two expiry times that are computed from PTTL count as equal if they differ by at most this much.
 const TTL_TOLERANCE_MS: u64 = 2_000;
-/// The maximum number of elements in a vector set that the comparison reads from the cluster with DUMP. It reads larger sets in pages,
-/// because DUMP would have to build an HNSW graph.
-const DUMPED_VECTOR_SET_LEN_MAX: u64 = 64;
 
 /// Connections to the source and to the target cluster. Its callers name databases as the cluster numbers them.
 pub(crate) struct KeyComparer {
@@ -59,15 +55,16 @@ pub(crate) struct SourceScan {
 pub(crate) struct KeyDifference {
     pub(crate) key: Key,
     pub(crate) what: &'static str,
-    /// The key's type at the source; `None` if the source lacks the key.
-    pub(crate) kind: Option<Kind>,
+    pub(crate) is_in_source: bool,
+    /// Whether a new copy can make the key equal.
+    pub(crate) is_repairable: bool,
 }
 
 /// The result of comparing some keys.
 pub(crate) struct KeyComparisonResult {
     pub(crate) differences: Vec<KeyDifference>,
-    /// The keys that are vector sets at the source.
-    pub(crate) vector_sets: Vec<Key>,
+    /// The keys that the source may change without replicating the change.
+    pub(crate) silently_changing: Vec<Key>,
 }
 
 impl std::fmt::Display for KeyDifference {
@@ -151,7 +148,7 @@ impl KeyComparer {
         let mut theirs =
             self.source.read_keys_with_redirects(self.selection.origin(database), names, |client, lookup| {
                 let mut seen = read_key_digests(client, lookup, is_exact, (now_ms, to_storable_deadline), limit)?;
-                mark_incomplete_vector_dumps(client, lookup, &mut seen)?;
+                mark_incomplete_dumps(client, lookup, &mut seen)?;
                 match seen.iter().flatten().find_map(|seen| seen.refusal.as_ref().filter(is_failure)) {
                     Some(refusal) => Err(unexpected_reply_error(refusal)),
                     None => Ok(seen),
@@ -169,31 +166,25 @@ impl KeyComparer {
         }
         let deadline: fn(i64) -> i64 =
             if allows_postponed { |ms| original_deadline_ms(ms).unwrap_or(ms) } else { |ms| ms };
-        let keys = names
-            .iter()
-            .cloned()
-            .zip(theirs.iter().map(|seen| seen.digest.vector_count() <= DUMPED_VECTOR_SET_LEN_MAX));
+        let keys = names.iter().cloned().zip(theirs.iter().map(|seen| !seen.has_slow_dump()));
         let ours = read_cluster_digests(&mut self.cluster, database, &Vec::from_iter(keys), (now_ms, deadline), limit)?;
         let key = |name: &Bytes| Key { database, name: name.clone() };
-        let vector_sets = names
-            .iter()
-            .zip(&theirs)
-            .filter(|(_, seen)| seen.digest.vector_count() > 0)
-            .map(|(name, _)| key(name))
-            .collect();
+        let silently_changing =
+            names.iter().zip(&theirs).filter(|(_, seen)| seen.changes_silently()).map(|(name, _)| key(name)).collect();
         let tolerance_ms = if is_exact { 0 } else { TTL_TOLERANCE_MS };
         let differences_at = |time_ms| -> Vec<KeyDifference> {
             let difference = |(name, (theirs, ours)): (&Bytes, (&KeyDigest, &KeyDigest))| {
                 Some(KeyDifference {
                     what: theirs.describe_difference(ours, time_ms, tolerance_ms)?,
                     key: key(name),
-                    kind: theirs.kind_if_unexpired_at(time_ms),
+                    is_in_source: theirs.exists_at(time_ms),
+                    is_repairable: !theirs.is_unreadable_at(time_ms),
                 })
             };
             names.iter().zip(theirs.iter().zip(&ours)).filter_map(difference).collect()
         };
         if differences_at(0).is_empty() {
-            return Ok(KeyComparisonResult { differences: Vec::new(), vector_sets });
+            return Ok(KeyComparisonResult { differences: Vec::new(), silently_changing });
         }
         // Use the slowest primary's clock, so that a key that is still live on one primary does not count as expired.
         let mut source_ms = i64::MAX;
@@ -202,7 +193,7 @@ impl KeyComparer {
                 source_ms.min(member.connection.run_with_retries(self.selection.origin(database), source_time_ms)?);
         }
         let differences = differences_at(source_ms.max(self.cluster.run_with_retries(database, cluster_time_ms)?));
-        Ok(KeyComparisonResult { differences, vector_sets })
+        Ok(KeyComparisonResult { differences, silently_changing })
     }
 
     /// Downloads the DUMP payloads of the keys `names` from the source into `file`. Returns each key's byte range in the file, and its
@@ -226,13 +217,13 @@ impl KeyComparer {
         read(PageReader::of_any_server(&mut self.source.members()[owner].connection, &key))
     }
 
-    /// The source's reply to TS.INFO for a key. None if the key is gone, or has got another type.
-    pub(crate) fn describe_source_series(&mut self, key: &Key) -> anyhow::Result<Option<Reply>> {
+    /// The source's reply to a command that describes a key. None if the key is gone, or has got another type.
+    pub(crate) fn describe_source_key(&mut self, command: &str, key: &Key) -> anyhow::Result<Option<Reply>> {
         let mut replies = self.source.read_keys_with_redirects(
             self.selection.origin(key.database),
             std::slice::from_ref(&key.name),
             |client, lookup| {
-                lookup.queue_for_each_key(client, "TS.INFO");
+                lookup.queue_for_each_key(client, command);
                 lookup.skip_asking_reply(client)?;
                 Ok(vec![Some(client.read_reply()?).filter(|reply| !is_redirect(reply))])
             },

@@ -10,7 +10,8 @@
 
 use std::cell::Cell;
 
-use dstore_rdb::{Dialect, RdbError, has_field_deadlines, rewrite_hash};
+use dstore_rdb::RdbError;
+use dstore_transfer::member_expiry;
 
 use crate::report::ImportReport;
 
@@ -94,13 +95,10 @@ impl ExpiryPostponer {
         payload: &[u8],
         bytes_max: usize,
     ) -> Result<Option<Vec<u8>>, RdbError> {
-        if !self.is_postponing() || !has_field_deadlines(payload) {
+        if !self.is_postponing() {
             return Ok(None);
         }
-        rewrite_hash(payload, Dialect::Valkey, bytes_max, &|ms| {
-            self.field_deadline_to_write(ms.cast_signed()).cast_unsigned()
-        })
-        .map(Some)
+        member_expiry::map_in_payload(payload, bytes_max, &|ms| self.field_deadline_to_write(ms))
     }
 }
 

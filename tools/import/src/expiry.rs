@@ -3,12 +3,11 @@
 
 use anyhow::ensure;
 use bytes::Bytes;
-use dstore_resp_client::reply::{parse_array, parse_integer, parse_string};
+use dstore_resp_client::reply::{parse_integer, parse_string};
 use dstore_resp_client::{Client, Connection, Target};
 use dstore_transfer::command::Key;
-use dstore_transfer::pages::PageReader;
 use dstore_transfer::scan::KeyspaceScan;
-use dstore_transfer::types::hash::field_expiry_command;
+use dstore_transfer::{ValueType, member_expiry};
 
 use crate::applier::TransactionApplier;
 use crate::deadlines::{PostponedExpiryKinds, original_deadline_ms};
@@ -70,7 +69,8 @@ impl ExpiryRestorer {
         for (name, (deadline_ms, may_have_fields)) in names.into_iter().zip(found) {
             let key = Key { database, name };
             if may_have_fields {
-                self.restore_field_expiries(&key, applier)?;
+                let sink = &mut |command| applier.queue_command(command);
+                member_expiry::emit_changes(&mut self.cluster, &key, original_deadline_ms, sink)?;
             }
             if let Some(ms) = original_deadline_ms(deadline_ms) {
                 applier.queue_command(key.build_command("PEXPIREAT", &[ms.to_string().as_bytes(), b"XX"]))?;
@@ -79,21 +79,6 @@ impl ExpiryRestorer {
         applier.flush()?;
         ensure!(applier.report().refused_commands().count == refused, "the cluster refuses to restore deadlines");
         Ok(true)
-    }
-
-    fn restore_field_expiries(&mut self, key: &Key, applier: &mut TransactionApplier) -> anyhow::Result<()> {
-        let mut pages = PageReader::new(&mut self.cluster, key);
-        while let Some(pairs) = pages.next_scan_page("HSCAN")? {
-            let deadlines = pages.run_unpaged_command(&field_expiry_command(key, &pairs))?;
-            for (pair, deadline_ms) in pairs.chunks(2).zip(parse_array(&deadlines)?) {
-                if let Some(ms) = original_deadline_ms(parse_integer(deadline_ms)?) {
-                    applier.queue_command(
-                        key.build_command("HPEXPIREAT", &[ms.to_string().as_bytes(), b"XX", b"FIELDS", b"1", &pair[0]]),
-                    )?;
-                }
-            }
-        }
-        Ok(())
     }
 }
 
@@ -104,8 +89,9 @@ fn read_key_expiries(client: &mut Client, names: &[Bytes], has_fields: bool) -> 
         names.iter().map(|_| Ok((parse_integer(&client.read_reply()?)?, false))).collect::<anyhow::Result<Vec<_>>>()?;
     if has_fields {
         names.iter().for_each(|name| client.queue_command(&[&b"TYPE"[..], name]));
-        for (_, is_hash) in &mut found {
-            *is_hash = parse_string(&client.read_reply()?)? == "hash";
+        for (_, may_have_fields) in &mut found {
+            *may_have_fields =
+                ValueType::named(&parse_string(&client.read_reply()?)?).is_some_and(|it| it.has_expiring_members);
         }
     }
     Ok(found)

@@ -5,10 +5,10 @@ use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
 use anyhow::{anyhow, ensure};
-use bytes::Bytes;
 use dstore_resp::Reply;
 use dstore_resp_client::FailedSide;
 use dstore_transfer::command::{Command, Key};
+use dstore_transfer::links::UNSELECTED_SOURCE_MESSAGE;
 use dstore_transfer::pages::PageSource as _;
 use dstore_transfer::selection::Inseparable;
 
@@ -21,7 +21,6 @@ use crate::progress::{DoubtKind, ReplicationProgress};
 use crate::translate::{DELETES_KEPT_KEYS_ERROR, select_command, translate_replicated_command};
 use crate::unverified::UnverifiedKeys;
 use crate::upstream::ReplicationUpstream;
-use crate::value::UNSELECTED_SOURCE_MESSAGE;
 
 /// The import sends replicated commands to the cluster once it has collected this many. It may collect more to avoid splitting a source
 /// transaction.
@@ -179,7 +178,8 @@ impl<'a> ReplicationFollower<'a> {
                 self.applied += u64::from(!selected.is_empty());
                 self.applier.report().assign_change_number(&mut selected);
                 for command in selected {
-                    self.writes += u64::from(!command.has_name_in(&["DEL", "UNLINK", "HDEL", "PUBLISH", "SPUBLISH"]));
+                    self.writes +=
+                        u64::from(!command.may_be_expiry() && !command.has_name_in(&["PUBLISH", "SPUBLISH"]));
                     let commands = self.track_and_translate_command(at, command)?;
                     bytes += commands.iter().map(Command::memory_bytes).sum::<usize>();
                     batch.extend(commands);
@@ -213,7 +213,7 @@ impl<'a> ReplicationFollower<'a> {
                 Ok(commands) => selected.extend(commands),
                 Err(Inseparable { why, keys }) => {
                     self.applier.report().record_refused_command(&command, why);
-                    if command.has_name_in(&["TS.CREATERULE"]) {
+                    if command.links_keys() {
                         self.applier.report().record_doubt(DoubtKind::Outdated, UNSELECTED_SOURCE_MESSAGE);
                     }
                     (self.applied, self.writes) = (self.applied + 1, self.writes + 1);
@@ -354,20 +354,10 @@ impl<'a> ReplicationFollower<'a> {
 fn lacks_write(applier: &mut TransactionApplier, command: &Command) -> anyhow::Result<bool> {
     let Ok(selected) = select_command(command, applier.selection()) else { return Ok(true) };
     for command in selected.iter().filter(|command| !command.has_name_in(&["PUBLISH", "SPUBLISH"])) {
-        let mut read = |words: &[&[u8]], fields: &[Bytes]| {
-            let mut ask = Command::new(command.database, words);
-            ask.args.extend_from_slice(fields);
-            applier.reader().call_unchecked(&ask)
-        };
-        let times_left = match &command.args[1..] {
-            [name] if command.has_name_in(&["DEL", "UNLINK"]) => vec![read(&[b"PTTL", name], &[])?],
-            [name, fields @ ..] if command.has_name_in(&["HDEL"]) => {
-                match read(&[b"HPTTL", name, b"FIELDS", fields.len().to_string().as_bytes()], fields)? {
-                    Reply::Array(times) => times,
-                    other => vec![other],
-                }
-            }
-            _ => return Ok(true),
+        let Some(read) = command.read_of_times_left() else { return Ok(true) };
+        let times_left = match applier.reader().call_unchecked(&read)? {
+            Reply::Array(times) => times,
+            other => vec![other],
         };
         if !times_left.iter().all(|ms| matches!(ms, Reply::Integer(-2 | 0..=EXPIRY_LEAD_MS_MAX))) {
             return Ok(true);

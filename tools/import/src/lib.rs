@@ -65,7 +65,6 @@ mod progress;
 mod replay;
 mod report;
 mod scan;
-mod series_links;
 mod settings;
 mod shared;
 mod slots;

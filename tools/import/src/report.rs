@@ -6,7 +6,6 @@ use std::time::{Duration, Instant};
 
 use anyhow::ensure;
 use bytes::Bytes;
-use dstore_resp::CommandSpec;
 use dstore_resp_client::Connection;
 use dstore_transfer::command::{Command, Key, format_key_name};
 
@@ -169,17 +168,7 @@ impl ImportReport {
         if let Some(number) = command.change {
             state.counts.count_refused_change(number);
         }
-        // Commands of modules have a dot in their names, and may create more than keys, such as an index.
-        let name = command.args[0].to_ascii_uppercase();
-        let is_about_keys = (name.starts_with(b"JSON.")
-            || name == b"KV.VRESTORE"
-            || name == b"KV.TSRESTORE"
-            || name.starts_with(b"TS.")
-            || name.starts_with(b"FT.SUG")
-            || CommandSpec::lookup(&name).is_some_and(CommandSpec::is_of_sketches)
-            || !name.contains(&b'.'))
-            && command.written_keys().is_some_and(|keys| !keys.is_empty());
-        if is_about_keys && !command.sets_what_comparisons_miss() {
+        if command.changes_only_keys() && !command.sets_what_comparisons_miss() {
             state.repairable.push(line);
         } else {
             let loads = command.args.get(1).is_some_and(|word| word.eq_ignore_ascii_case(b"LOAD"));
@@ -212,11 +201,11 @@ impl ImportReport {
         }
     }
 
-    pub(crate) fn record_vector_set_seen(&self) {
+    pub(crate) fn record_silently_changing_key(&self) {
         self.state().has_vector_sets = true;
     }
 
-    /// Whether the source has sent a vector set. Redis may change a vector set without replicating the change.
+    /// Whether the source has sent a key that it may change without replicating the change.
     pub(crate) fn has_vector_sets(&self) -> bool {
         self.state().has_vector_sets
     }

@@ -7,28 +7,14 @@ use dstore_resp::Reply;
 use dstore_resp_client::reply::{find_named_field, parse_array, parse_number, parse_string, parse_strings};
 use dstore_resp_client::{Connection, is_permanent_error};
 use dstore_transfer::command::format_key_name;
+use dstore_transfer::{ModuleSetting, ValueType};
 
 use crate::applier::TransactionApplier;
 use crate::primaries::Primaries;
 use crate::progress::DoubtKind;
 
-/// The settings that change what the commands of a module do: the module, the name in CONFIG, and the name before Redis 8, if there was one.
-const MODULE_SETTINGS: [(&str, &str, &str); 21] = [
-    ("timeseries", "ts-retention-policy", "RETENTION_POLICY"),
-    ("timeseries", "ts-duplicate-policy", "DUPLICATE_POLICY"),
-    ("timeseries", "ts-ignore-max-time-diff", "IGNORE_MAX_TIME_DIFF"),
-    ("timeseries", "ts-ignore-max-val-diff", "IGNORE_MAX_VAL_DIFF"),
-    ("timeseries", "ts-compaction-policy", "COMPACTION_POLICY"),
-    ("timeseries", "ts-chunk-size-bytes", "CHUNK_SIZE_BYTES"),
-    ("timeseries", "ts-encoding", "ENCODING"),
-    ("bf", "bf-error-rate", "ERROR_RATE"),
-    ("bf", "bf-initial-size", "INITIAL_SIZE"),
-    ("bf", "bf-expansion-factor", ""),
-    ("bf", "cf-initial-size", ""),
-    ("bf", "cf-bucket-size", ""),
-    ("bf", "cf-max-iterations", ""),
-    ("bf", "cf-expansion-factor", ""),
-    ("bf", "cf-max-expansions", "CF_MAX_EXPANSIONS"),
+/// The settings that change what the commands of the search module do. Each type lists those of its own module.
+const SEARCH_SETTINGS: [ModuleSetting; 6] = [
     ("search", "search-default-dialect", "DEFAULT_DIALECT"),
     ("search", "search-default-scorer", "DEFAULT_SCORER"),
     ("search", "search-bm25std-tanh-factor", "BM25STD_TANH_FACTOR"),
@@ -86,7 +72,8 @@ fn read_module_settings(source: &mut Connection) -> anyhow::Result<ModuleSetting
     let (info, list) = (source.info("modules")?, source.call_if_supported(&["MODULE", "LIST"])?);
     let (mut settings, mut unreadable) = (Vec::new(), Vec::new());
     let has_config = source.call_if_supported(&["CONFIG", "GET", "databases"])?.is_some();
-    for rows in MODULE_SETTINGS.chunk_by(|one, other| one.0 == other.0) {
+    let all = Vec::from_iter(ValueType::all().flat_map(|(_, it)| it.settings).copied().chain(SEARCH_SETTINGS));
+    for rows in all.chunk_by(|one, other| one.0 == other.0) {
         let (module, count) = (rows[0].0, settings.len());
         let is_loaded = info.contains(&format!("module:name={module},"));
         let arguments = list.as_ref().and_then(|list| find_module_arguments(list, module));

@@ -2,10 +2,10 @@
 //! No command may change the cluster's users or settings.
 
 use bytes::Bytes;
-use dstore_rdb::{VectorSetReader, seal_payload};
+use dstore_rdb::seal_payload;
 use dstore_resp::{CommandFlags, Group, resolve};
-use dstore_resp_client::reply::parse_number;
-use dstore_transfer::command::{Command, equals_any_ignore_case};
+use dstore_transfer::command::Command;
+use dstore_transfer::replicated::rewrite_for_client;
 use dstore_transfer::selection::{Inseparable, Selection};
 
 use crate::applier::TransactionApplier;
@@ -37,9 +37,8 @@ pub(crate) fn translate_replicated_command(
         applier.report().record_search_definition(&commands);
         return commands;
     }
-    let restores_vectors = command.args.get(3).is_some_and(|payload| VectorSetReader::recognizes(payload));
-    if restores_vectors || command.has_name_in(&["VADD"]) {
-        applier.report().record_vector_set_seen();
+    if command.writes_silently_changing_key() {
+        applier.report().record_silently_changing_key();
     }
     // A source must not change the cluster's users or settings, or the state of the import's connection.
     let is_about_server = resolve(&command.args).is_ok_and(|spec| {
@@ -80,107 +79,8 @@ fn rewrite_restore_payload(command: &mut Command, deadlines: &ExpiryPostponer, b
     Ok(())
 }
 
-fn rewrite_command_args(args: &mut Vec<Bytes>, deadlines: &ExpiryPostponer) -> Option<()> {
-    let (of_key, of_field) = (&|ms| deadlines.key_deadline_to_write(ms), &|ms| deadlines.field_deadline_to_write(ms));
-    match &args[0].to_ascii_uppercase()[..] {
-        b"EXPIRE" | b"PEXPIRE" | b"EXPIREAT" | b"PEXPIREAT" => {
-            // Drop NX, XX, GT and LT: the source replicates the command only if its condition has held.
-            args.truncate(3);
-            rewrite_expiry_time(args, 0, 2, of_key)
-        }
-        b"SETEX" | b"PSETEX" => rewrite_expiry_time(args, 0, 2, of_key),
-        b"SET" => {
-            // Drop the IFEQ-style condition: the source replicates the SET only if the condition was true.
-            if let Some(at) =
-                (3..args.len() - 1).find(|at| equals_any_ignore_case(&args[*at], &["IFEQ", "IFNE", "IFDEQ", "IFDNE"]))
-            {
-                args.drain(at..at + 2);
-            }
-            rewrite_expiry_option(args.get_mut(3..)?, of_key)
-        }
-        b"GETEX" => rewrite_expiry_option(args.get_mut(2..)?, of_key),
-        b"MSETEX" => {
-            let pairs = parse_number::<u32>(args.get(1)?)? as usize;
-            rewrite_expiry_option(args.get_mut(2 + 2 * pairs..)?, of_key)
-        }
-        b"RESTORE" | b"RESTORE-ASKING" => {
-            args[0] = "RESTORE".into();
-            args[2] = of_key(parse_number(args.get(2)?).filter(|ms| *ms > 0)?).to_string().into();
-            Some(())
-        }
-        b"HEXPIRE" | b"HPEXPIRE" | b"HEXPIREAT" | b"HPEXPIREAT" => {
-            move_fields_clause_to_end(args, 1)?;
-            rewrite_expiry_time(args, 0, 2, of_field)
-        }
-        name @ (b"HSETEX" | b"HGETEX") => {
-            let fields_at = move_fields_clause_to_end(args, if name == b"HSETEX" { 2 } else { 1 })?;
-            rewrite_expiry_option(&mut args[2..fields_at], of_field)
-        }
-        b"XADD" | b"XTRIM" => rewrite_stream_options(args),
-        _ => None,
-    }
-}
-
-/// Finds the expiry option, such as PXAT, among `options`, and maps its time through `choose`.
-fn rewrite_expiry_option(options: &mut [Bytes], choose: &dyn Fn(i64) -> i64) -> Option<()> {
-    let at = options.iter().position(|option| equals_any_ignore_case(option, &["EX", "PX", "EXAT", "PXAT"]))?;
-    rewrite_expiry_time(options, at, at + 1, choose)
-}
-
-/// Converts the expiry time at `args[time_at]` to milliseconds, and replaces it with the result of `choose`. `args[unit_at]` is the command
-/// name or option that sets the unit, and is changed to its millisecond form, such as EX to PX.
-fn rewrite_expiry_time(args: &mut [Bytes], unit_at: usize, time_at: usize, choose: &dyn Fn(i64) -> i64) -> Option<()> {
-    const MILLISECOND_EXPIRY_KEYWORDS: [(&str, &str); 7] = [
-        ("EX", "PX"),
-        ("EXAT", "PXAT"),
-        ("SETEX", "PSETEX"),
-        ("EXPIRE", "PEXPIRE"),
-        ("EXPIREAT", "PEXPIREAT"),
-        ("HEXPIRE", "HPEXPIRE"),
-        ("HEXPIREAT", "HPEXPIREAT"),
-    ];
-    let mut time: i64 = parse_number(args.get(time_at)?)?;
-    if let Some((_, in_ms)) = MILLISECOND_EXPIRY_KEYWORDS
-        .into_iter()
-        .find(|(in_seconds, _)| equals_any_ignore_case(&args[unit_at], &[in_seconds]))
-    {
-        time = time.checked_mul(1000)?;
-        args[unit_at] = in_ms.into();
-    }
-    args[time_at] = choose(time).to_string().into();
-    Some(())
-}
-
-/// Moves the `FIELDS n ...` clause to the end of `args`, since Redis also accepts options after that clause. `each` is the number of
-/// arguments per field. Returns the new index of `FIELDS`.
-fn move_fields_clause_to_end(args: &mut [Bytes], each: usize) -> Option<usize> {
-    let at = (2..args.len()).find(|at| equals_any_ignore_case(&args[*at], &["FIELDS"]))?;
-    let length = 2 + each * parse_number::<u32>(args.get(at + 1)?)? as usize;
-    let options = args.len().checked_sub(at + length)?;
-    args[at..].rotate_left(length);
-    Some(at + options)
-}
-
-/// Rewrites the options of stream commands that Redis accepts from a primary but not from a client. Drops LIMIT, which has no effect
-/// without `~`. Adds `REPLAYED` to an XADD with IDMP or IDMPAUTO, so that the cluster accepts the explicit entry id with which that XADD is
-/// replicated.
-fn rewrite_stream_options(args: &mut Vec<Bytes>) -> Option<()> {
-    let mut at = 2;
-    loop {
-        at += match &args.get(at)?.to_ascii_uppercase()[..] {
-            b"MAXLEN" | b"MINID" => 2 + usize::from(equals_any_ignore_case(args.get(at + 1)?, &["=", "~"])),
-            b"NOMKSTREAM" | b"KEEPREF" | b"DELREF" | b"ACKED" => 1,
-            b"LIMIT" if at + 1 < args.len() => {
-                args.drain(at..at + 2);
-                0
-            }
-            word @ (b"IDMP" | b"IDMPAUTO") => {
-                args.insert(at, "REPLAYED".into());
-                if word == b"IDMP" { 4 } else { 3 }
-            }
-            _ => return Some(()),
-        };
-    }
+fn rewrite_command_args(args: &mut Vec<Bytes>, deadlines: &ExpiryPostponer) {
+    rewrite_for_client(args, &|ms| deadlines.key_deadline_to_write(ms), &|ms| deadlines.field_deadline_to_write(ms));
 }
 
 #[cfg(test)]
@@ -192,6 +92,7 @@ mod tests {
     use crate::progress::ImportEventObserver;
     use crate::report::ImportReport;
     use crate::tests::command;
+    use dstore_resp_client::reply::parse_number;
     use dstore_transfer::command::format_key_name;
 
     struct Nobody;
@@ -235,7 +136,7 @@ mod tests {
         ] {
             let mut args = command(line).args;
             // A truncated command must not cause a panic.
-            (1..args.len()).for_each(|length| _ = rewrite_command_args(&mut args[..length].to_vec(), &deadlines));
+            (1..args.len()).for_each(|length| rewrite_command_args(&mut args[..length].to_vec(), &deadlines));
             rewrite_command_args(&mut args, &deadlines);
             let word = |arg: &Bytes| {
                 parse_number(arg)

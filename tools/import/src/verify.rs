@@ -17,7 +17,6 @@ use std::path::Path;
 use std::time::Duration;
 
 use bytes::Bytes;
-use dstore_rdb::Kind;
 use dstore_resp::hash_slot;
 use dstore_resp_client::FailedSide;
 use dstore_resp_client::reply::unexpected_reply_error;
@@ -64,7 +63,7 @@ impl KeyVerificationRound<'_, '_> {
         for batch in self.extra.drain_batches()? {
             let (database, names) = batch?;
             let differences = self.sides.compare(database, &names, false)?.differences;
-            for difference in differences.into_iter().filter(|difference| difference.kind.is_none()) {
+            for difference in differences.into_iter().filter(|difference| !difference.is_in_source) {
                 different.push(difference.to_string());
                 self.extra.insert(difference.key)?;
             }
@@ -137,10 +136,10 @@ impl KeyVerificationRound<'_, '_> {
     /// exist in the source or that the source has written earlier. Keys that differ afterwards stay queued for the next comparison.
     fn compare_and_repair_keys(&mut self, database: u64, names: &[Bytes]) -> anyhow::Result<CappedListing> {
         self.follower.apply_next_replication_chunks(Duration::ZERO)?;
-        let KeyComparisonResult { mut differences, vector_sets } =
+        let KeyComparisonResult { mut differences, silently_changing } =
             self.sides.compare(database, names, self.deadlines.is_postponing())?;
         if self.follower.unverified_keys().has_cutover_begun() {
-            for key in &vector_sets {
+            for key in &silently_changing {
                 self.follower.unverified_keys().add(key)?;
             }
         }
@@ -155,7 +154,7 @@ impl KeyVerificationRound<'_, '_> {
                     self.follower.unverified_keys().add(&was.key)?;
                 }
                 // Do not report the repair of a migrated key, which is routine, unless the repair deleted the key.
-                let is_expected = has_moved && was.kind.is_some();
+                let is_expected = has_moved && was.is_in_source;
                 if !is_expected && remaining.iter().all(|difference| difference.key != was.key) {
                     self.follower.applier().report().record_repaired_key(&was.to_string());
                 }
@@ -173,8 +172,7 @@ impl KeyVerificationRound<'_, '_> {
     /// Copies the keys in `differences` from the source to the cluster again, skipping those that the source writes meanwhile. Returns the
     /// names of the copied keys.
     fn recopy_differing_keys(&mut self, database: u64, differences: &[KeyDifference]) -> anyhow::Result<Vec<Bytes>> {
-        let mut wanted: Vec<&KeyDifference> =
-            differences.iter().filter(|found| found.kind != Some(Kind::Module)).collect();
+        let mut wanted: Vec<&KeyDifference> = differences.iter().filter(|found| found.is_repairable).collect();
         let keys: BTreeSet<Key> = wanted.iter().map(|difference| difference.key.clone()).collect();
         // Catch up first: most differences are only replication lag.
         let keys =

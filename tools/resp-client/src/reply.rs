@@ -23,11 +23,17 @@ pub fn parse_integer(reply: &Reply) -> anyhow::Result<i64> {
 
 /// The bytes of a bulk string or simple string reply.
 pub fn parse_string(reply: &Reply) -> anyhow::Result<Bytes> {
-    if let Reply::Bulk(text) | Reply::Status(text) = reply {
-        Ok(text.clone())
-    } else {
-        Err(unexpected_reply_error(reply))
+    match reply {
+        Reply::Bulk(text) | Reply::Status(text) => Ok(text.clone()),
+        // Only a command that runs in this process replies in parts.
+        Reply::Parts(parts) => Ok(parts.concat().into()),
+        _ => Err(unexpected_reply_error(reply)),
     }
+}
+
+/// The same for a reply that may be null.
+pub fn parse_optional_string(reply: &Reply) -> anyhow::Result<Option<Bytes>> {
+    if *reply == Reply::Null { Ok(None) } else { parse_string(reply).map(Some) }
 }
 
 /// The items of an array reply.
@@ -48,12 +54,15 @@ pub fn parse_scan_page(reply: &Reply) -> anyhow::Result<(Bytes, Vec<Bytes>)> {
 
 /// Finds the value of `name` in a reply that is a flat array of names and values, as from XINFO.
 pub fn find_named_field<'a>(reply: &'a Reply, name: &str) -> anyhow::Result<&'a Reply> {
-    let pair = parse_array(reply)?
-        .as_chunks::<2>()
-        .0
-        .iter()
-        .find(|pair| matches!(&pair[0], Reply::Bulk(found) | Reply::Status(found) if found == name));
-    pair.map(|pair| &pair[1]).ok_or_else(|| Unusable::new(MALFORMED_REPLY_ERROR).into())
+    let is_name = |own: &Reply| match own {
+        Reply::Bulk(own) | Reply::Status(own) => own == name,
+        own => matches!(own, Reply::Simple(own) if *own == name),
+    };
+    let value = match reply {
+        Reply::Map(pairs) => pairs.iter().find(|(own, _)| is_name(own)).map(|(_, value)| value),
+        _ => parse_array(reply)?.as_chunks::<2>().0.iter().find(|[own, _]| is_name(own)).map(|[_, value]| value),
+    };
+    value.ok_or_else(|| Unusable::new(MALFORMED_REPLY_ERROR).into())
 }
 
 /// Parses a number from an argument or a reply.

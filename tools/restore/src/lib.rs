@@ -13,6 +13,7 @@ mod debug;
 mod definition_name;
 mod export;
 mod key_file;
+mod offline_reader;
 mod progress;
 mod restore;
 mod undo;

@@ -102,6 +102,14 @@ pub fn format_key_name(name: &[u8]) -> String {
     name[..name.len().min(SHOWN_NAME_BYTES_MAX)].escape_ascii().to_string()
 }
 
+/// Quotes and escapes bytes, and truncates them to `bytes_max`.
+pub fn quote_truncated(bytes: &[u8], bytes_max: usize) -> String {
+    match bytes.get(..bytes_max).filter(|_| bytes.len() > bytes_max) {
+        Some(start) => format!("\"{}\"... ({} bytes)", start.escape_ascii(), bytes.len()),
+        None => format!("\"{}\"", bytes.escape_ascii()),
+    }
+}
+
 /// Whether `arg` is one of the words, ignoring case.
 pub fn equals_any_ignore_case(arg: &[u8], words: &[&str]) -> bool {
     words.iter().any(|word| arg.eq_ignore_ascii_case(word.as_bytes()))

@@ -23,6 +23,8 @@ use crate::types::vector_set::VectorSetDecoder;
 
 const UNSAVED_VECTOR_ATTRS_MESSAGE: &str =
     "the source does not save its attributes: add an element with SETATTR and without CAS there";
+/// The maximum number of elements in a vector set that is read from DSTORE with DUMP, which has to build an HNSW graph.
+const DUMPED_VECTOR_SET_LEN_MAX: u64 = 64;
 
 /// A batch of keys to read from one source server.
 #[derive(Clone, Copy)]
@@ -154,8 +156,28 @@ impl KeyDigest {
         self.digest.set_unreadable();
     }
 
+    /// Whether Redis may change this value without replicating the change.
+    pub fn changes_silently(&self) -> bool {
+        self.digest.vector_count() > 0
+    }
+
+    /// Whether DSTORE needs much longer for the DUMP of such a value than for its pages.
+    pub fn has_slow_dump(&self) -> bool {
+        self.digest.vector_count() > DUMPED_VECTOR_SET_LEN_MAX
+    }
+
+    /// Whether the key exists at `time_ms`.
+    pub fn exists_at(&self, time_ms: i64) -> bool {
+        self.kind_if_unexpired_at(time_ms).is_some()
+    }
+
+    /// Whether the key exists at `time_ms`, with a value that no copy can equal.
+    pub fn is_unreadable_at(&self, time_ms: i64) -> bool {
+        self.kind_if_unexpired_at(time_ms) == Some(Kind::Module)
+    }
+
     /// The key's type. None if it is missing, or has expired by `time_ms`.
-    pub fn kind_if_unexpired_at(&self, time_ms: i64) -> Option<Kind> {
+    fn kind_if_unexpired_at(&self, time_ms: i64) -> Option<Kind> {
         self.digest.kind_if_unexpired_at(time_ms).filter(|_| self.deadline_ms.is_none_or(|ms| ms > time_ms))
     }
 
@@ -184,7 +206,7 @@ impl KeyDigest {
 
 /// Chooses the RDB version with which to decode a DUMP payload, from the payload's type byte. A streaming decoder cannot use the real
 /// version, which comes only at the end of the payload.
-pub fn rdb_version_for_type(type_number: u8) -> u16 {
+pub(crate) fn rdb_version_for_type(type_number: u8) -> u16 {
     match type_number {
         // Only Valkey (RDB version 80) writes type 22, a hash with field expiry.
         22 => 80,
@@ -257,7 +279,7 @@ pub fn read_key_digests(
 
 /// Marks the vector sets whose DUMP payload lacks their attributes, so that the import neither copies these sets nor reports them as equal.
 /// Redis 8.8 fails to count the attributes that `VADD ... CAS` adds, and DUMP omits all attributes when that count is zero.
-pub fn mark_incomplete_vector_dumps(
+pub fn mark_incomplete_dumps(
     client: &mut Client,
     lookup: KeyReadBatch<'_>,
     seen: &mut [Option<KeyDigest>],

@@ -3,11 +3,13 @@
 
 use std::time::Instant;
 
-use anyhow::ensure;
+use anyhow::anyhow;
 use bytes::Bytes;
 use dstore_resp::Reply;
 use dstore_resp_client::reply::{parse_number, parse_string};
-use dstore_resp_client::{Client, Connection, RETRY_INTERVAL, RETRY_TIMEOUT, Unusable, is_permanent_error_reply};
+use dstore_resp_client::{
+    Client, Connection, ErrorReply, RETRY_INTERVAL, RETRY_TIMEOUT, Unusable, is_permanent_error_reply,
+};
 
 use crate::command::Command;
 
@@ -35,7 +37,10 @@ impl ConditionalWriteOutcome {
             Some(Reply::Error(error)) => String::from_utf8_lossy(error),
             Some(_) => return Ok(ConditionalWriteOutcome::Executed),
         };
-        ensure!(!error.starts_with("OOM ") && !error.contains(": OOM "), "the cluster is full: {error}");
+        // EXECABORT names its cause behind a colon.
+        if let Some(at) = if error.starts_with("OOM ") { Some(0) } else { error.find(": OOM ").map(|at| at + 2) } {
+            return Err(anyhow!(ErrorReply::new(&error[at..])).context("the cluster is full"));
+        }
         Ok(if error.starts_with("BUSYKEY ") || error == "ERR no such key" {
             ConditionalWriteOutcome::NotExecuted
         } else if is_permanent_error_reply(error.as_bytes()) || error.starts_with("EXECABORT ") {

@@ -19,7 +19,7 @@ use crate::pieces::CommandSink;
 const TEMPORARY_KEY_TTL_S: &[u8] = b"3600";
 /// The maximum number of attempts to rename the temporary key. The rename is retried only if its outcome is unknown, as after a lost reply.
 const RENAME_ATTEMPTS_MAX: usize = 10;
-/// The maximum size of each transaction that writes part of a large value to its temporary key. A single command may exceed this size.
+/// The maximum size of each transaction that writes part of a large value. A single command may exceed this size.
 const TRANSACTION_BYTES_MAX: usize = 256 << 10;
 /// Stands for every version of a key, also on a server that has no versions.
 pub const ANY_VERSION: u64 = u64::MAX;
@@ -42,12 +42,35 @@ pub struct StagedWrite<'a> {
     to: RenameDestination<'a>,
     check_interrupt: &'a dyn Fn() -> anyhow::Result<()>,
     temporary: Key,
-    queued: Vec<Command>,
-    queued_bytes: usize,
     /// Whether the temporary key existed after the last transaction.
     exists: bool,
-    /// Why this attempt to write the large value has failed, if it has.
-    failure: Option<ConditionalWriteOutcome>,
+}
+
+/// The error that ends an attempt to write a large value, with the outcome of the transaction that has failed.
+#[derive(Debug, thiserror::Error)]
+#[error("the attempt is given up")]
+pub struct GivenUp(pub ConditionalWriteOutcome);
+
+/// Passes the commands that `pieces` emits to `send`, as many at a time as one transaction should have. The last call may have none. Other
+/// clients' commands run between two transactions. Fails with [`GivenUp`] if a command is [oversized](refuse_if_oversized).
+pub fn send_in_transactions(
+    pieces: impl FnOnce(&mut CommandSink<'_>) -> anyhow::Result<()>,
+    value_bytes_max: usize,
+    mut send: impl FnMut(Vec<Command>) -> anyhow::Result<()>,
+) -> anyhow::Result<()> {
+    let (mut queued, mut queued_bytes) = (Vec::new(), 0);
+    pieces(&mut |command| {
+        if let Some(refusal) = refuse_if_oversized(&command, value_bytes_max) {
+            bail!(GivenUp(refusal));
+        } else if queued_bytes > 0 && queued_bytes + command.memory_bytes() > TRANSACTION_BYTES_MAX {
+            queued_bytes = 0;
+            send(std::mem::take(&mut queued))?;
+        }
+        queued_bytes += command.memory_bytes();
+        queued.push(command);
+        Ok(())
+    })?;
+    send(queued)
 }
 
 /// Returns a refusal if an argument of `command` is longer than `value_bytes_max`. Such a command must not be sent, because the node would
@@ -89,16 +112,7 @@ impl<'a> StagedWrite<'a> {
             tag_for_slot_of(&to.key.name)
         );
         let temporary = Key { database: to.key.database, name: name.into() };
-        StagedWrite {
-            cluster,
-            to,
-            check_interrupt,
-            temporary,
-            queued: Vec::new(),
-            queued_bytes: 0,
-            exists: false,
-            failure: None,
-        }
+        StagedWrite { cluster, to, check_interrupt, temporary, exists: false }
     }
 
     /// Builds the value under the temporary key with the commands that `pieces` emits, then renames that key to the destination. Returns
@@ -109,15 +123,14 @@ impl<'a> StagedWrite<'a> {
         value_bytes_max: usize,
     ) -> anyhow::Result<Option<ConditionalWriteOutcome>> {
         let temporary = self.temporary.clone();
-        let built = pieces(&temporary, &mut |command| match refuse_if_oversized(&command, value_bytes_max) {
-            Some(refusal) => self.abort_with_outcome(refusal),
-            None => self.queue_command(command),
-        });
-        let written = match (built.and_then(|()| self.flush()), self.failure.take()) {
-            (_, Some(refusal @ ConditionalWriteOutcome::Refused(_))) => Ok(Some(refusal)),
-            (_, Some(_)) => Ok(Some(ConditionalWriteOutcome::NotExecuted)),
-            (Ok(()), None) if self.exists => self.rename_to_destination().map(Some),
-            (built, None) => built.map(|()| None),
+        let built = send_in_transactions(|sink| pieces(&temporary, sink), value_bytes_max, |queued| self.send(queued));
+        let written = match built {
+            Ok(()) if self.exists => self.rename_to_destination().map(Some),
+            Ok(()) => Ok(None),
+            Err(error) => error.downcast().map(|GivenUp(why)| match why {
+                ConditionalWriteOutcome::Refused(_) => Some(why),
+                _ => Some(ConditionalWriteOutcome::NotExecuted),
+            }),
         };
         if !matches!(written, Ok(Some(ConditionalWriteOutcome::Executed))) {
             // Best effort: the user may lack permission for the temporary key. If the key stays, it expires.
@@ -128,34 +141,15 @@ impl<'a> StagedWrite<'a> {
         written
     }
 
-    fn abort_with_outcome(&mut self, why: ConditionalWriteOutcome) -> anyhow::Result<()> {
-        self.failure = Some(why);
-        bail!("the attempt is given up")
-    }
-
-    fn queue_command(&mut self, command: Command) -> anyhow::Result<()> {
-        if self.queued_bytes + command.memory_bytes() > TRANSACTION_BYTES_MAX {
-            self.flush()?;
-        }
-        self.queued_bytes += command.memory_bytes();
-        self.queued.push(command);
-        Ok(())
-    }
-
-    fn flush(&mut self) -> anyhow::Result<()> {
+    fn send(&mut self, mut commands: Vec<Command>) -> anyhow::Result<()> {
         (self.check_interrupt)()?;
-        let mut commands = vec![self.temporary.build_command("EXISTS", &[])];
-        commands.append(&mut self.queued);
+        commands.insert(0, self.temporary.build_command("EXISTS", &[]));
         commands.push(self.temporary.build_command("EXPIRE", &[TEMPORARY_KEY_TTL_S]));
-        self.queued_bytes = 0;
-        let replies = match run_watched_transaction(self.cluster, (&[], &[]), &commands)? {
-            Ok(replies) => replies,
-            Err(why) => return self.abort_with_outcome(why),
-        };
+        let replies = run_watched_transaction(self.cluster, (&[], &[]), &commands)?.map_err(GivenUp)?;
         if replies.first() != Some(&Reply::Integer(self.exists.into())) {
-            return self.abort_with_outcome(ConditionalWriteOutcome::NotExecuted);
+            bail!(GivenUp(ConditionalWriteOutcome::NotExecuted));
         } else if let error @ Some(_) = replies.iter().find(|reply| matches!(reply, Reply::Error(_))) {
-            return self.abort_with_outcome(ConditionalWriteOutcome::from_reply(error)?);
+            bail!(GivenUp(ConditionalWriteOutcome::from_reply(error)?));
         }
         self.exists = replies.last() == Some(&Reply::Integer(1));
         Ok(())

@@ -2,8 +2,9 @@
 //! clients cannot see, is not reported as a change.
 
 use bytes::Bytes;
-use dstore_storage::layout::head::{Head, Kind};
+use dstore_storage::layout::head::Head;
 use dstore_storage::layout::{Generation, Stamp, key};
+use dstore_transfer::ValueType;
 
 use super::effects::{KeyEffect, KeyEffectDecoder, RemovalCause};
 use super::key_records::KeyRecords;
@@ -158,7 +159,11 @@ fn key_change_from_effects(
     }
     // Ignore garbage collection, which clients cannot see. It deletes records left over from the key's earlier values, and a sorted set's
     // unused pages.
-    let head = change.after.as_ref().map(|state| state.head).filter(|it| first.is_some() || it.kind != Kind::SortedSet);
+    let head = change
+        .after
+        .as_ref()
+        .map(|state| state.head)
+        .filter(|it| first.is_some() || !ValueType::of(it.kind).leaves_unused_records);
     let generation = head.and_then(|head| head.sub_records());
     for (stamp, effect) in effects {
         if let KeyEffect::SubRecord { key, sub, is_removed } = effect

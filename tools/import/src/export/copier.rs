@@ -6,35 +6,31 @@
 use std::collections::BTreeMap;
 use std::io::{Read, Seek, SeekFrom, Write};
 use std::ops::Range;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
-use anyhow::{bail, ensure};
 use bytes::Bytes;
-use dstore_rdb::{ArrayReader, Element, Event, FileReader, RdbError, TimeSeriesValue};
+use dstore_rdb::RdbError;
 use dstore_resp::Reply;
-use dstore_resp_client::reply::{parse_integer, parse_string, unexpected_reply_error};
+use dstore_resp_client::reply::{parse_integer, unexpected_reply_error};
 use dstore_resp_client::{
-    Connection, cluster_time_ms, has_error_code, is_permanent_error, local_time_ms, source_time_ms,
+    Connection, ErrorReply, cluster_time_ms, has_error_code, is_permanent_error, local_time_ms, source_time_ms,
 };
+use dstore_transfer::ValueType;
 use dstore_transfer::command::{Command, Key};
-use dstore_transfer::compare::{rdb_version_for_type, read_cluster_digests};
+use dstore_transfer::compare::read_cluster_digests;
 use dstore_transfer::conditional::ConditionalWriteOutcome;
-use dstore_transfer::module_value;
+use dstore_transfer::encoded::{TYPE_BYTES, ValueConverter, read_payload};
 use dstore_transfer::old_value::STRING_BYTES_MAX;
-use dstore_transfer::pages::{CopyDestination, PageReader, PageSource};
-use dstore_transfer::pieces::{CommandBuilder, CommandSink};
+use dstore_transfer::pages::{CopyDestination, PageReader};
+use dstore_transfer::pieces::CommandSink;
 use dstore_transfer::selection::Selection;
 use dstore_transfer::staging::{ANY_VERSION, RenameDestination, StagedWrite};
-use dstore_transfer::types::array::{ArrayCommands, ArrayDecoder};
-use dstore_transfer::types::sketch::is_filter;
-use dstore_transfer::types::string::emit_append_commands;
-use dstore_transfer::types::time_series::SeriesReader;
+use dstore_transfer::target::{Unsupported, read_type_names};
 use tempfile::{SpooledTempFile, spooled_tempfile_in};
 
-use super::capabilities::{TIME_SERIES_TYPE, TargetCapabilities, Unsupported, VECTOR_SET_TYPE};
+use super::capabilities::TargetCapabilities;
 use super::writes::{as_failure_of_target, send_writes};
-use crate::snapshot::READ_CHUNK_BYTES;
 
 /// The names under which large values are built in the target begin with this.
 pub(super) const TEMPORARY_KEY_PREFIX: &str = "dstore:export:";
@@ -44,13 +40,8 @@ const LARGE_PAYLOAD_BYTES: usize = 4 << 20;
 const COSTLY_PAYLOAD_BYTES: u64 = 256 << 10;
 /// The payloads of one batch of keys go to a temporary file if they exceed this size.
 const BATCH_MEMORY_BYTES_MAX: usize = 16 << 20;
-/// DUMP builds the graph that Redis needs for a vector set. For more elements, that takes longer than a reply may.
-const DUMPED_VECTOR_SET_LEN_MAX: i64 = 50_000;
 /// How often a large value is built again after the target has failed.
 const STAGING_ATTEMPTS_MAX: usize = 10;
-const RDB_TYPE_MODULE: u8 = 7;
-/// The beginning of a payload that tells its type, with the id of a module. No payload is shorter.
-const TYPE_BYTES_MAX: usize = 10;
 
 /// Connections to the cluster and to the target. Its callers name databases as the cluster numbers them.
 pub(super) struct KeyCopier {
@@ -144,40 +135,28 @@ impl KeyCopier {
 
     /// The cluster's reply to TYPE for each key.
     pub(super) fn read_types(&mut self, database: u64, names: &[Bytes]) -> anyhow::Result<Vec<Bytes>> {
-        self.cluster.run_with_retries(database, |client| {
-            names.iter().for_each(|name| client.queue_command(&[&b"TYPE"[..], name]));
-            names.iter().map(|_| parse_string(&client.read_reply()?)).collect()
-        })
+        read_type_names(&mut self.cluster, database, names)
     }
 
     fn choose_routes(&mut self, database: u64, names: &[Bytes]) -> anyhow::Result<Vec<Item>> {
         let mut items = Vec::new();
         for (name, type_name) in names.iter().zip(self.read_types(database, names)?) {
             let key = Key { database, name: name.clone() };
-            let route = match self.capabilities.check_key(self.destination(database), &type_name) {
-                _ if type_name == "none" => Route::Delete,
-                Err(Unsupported(why)) => Route::Refuse(why),
-                Ok(()) if type_name == VECTOR_SET_TYPE => self.route_of_vector_set(&key)?,
-                Ok(()) => Route::Dump(0..0),
+            let destination = self.destination(database);
+            let route = if type_name == "none" {
+                Route::Delete
+            } else if destination >= self.capabilities.databases {
+                Route::Refuse(format!("the target has no database {destination}"))
+            } else {
+                match self.capabilities.values.needs_pages(&mut self.cluster, &key, &type_name) {
+                    Ok(true) => Route::Pages,
+                    Ok(false) => Route::Dump(0..0),
+                    Err(error) => Route::Refuse(error.downcast::<Unsupported>()?.0),
+                }
             };
             items.push(Item { key, deadline_ms: None, route });
         }
         Ok(items)
-    }
-
-    fn route_of_vector_set(&mut self, key: &Key) -> anyhow::Result<Route> {
-        if self.capabilities.is_dstore {
-            return Ok(Route::Pages);
-        }
-        let count = match self.cluster.call_unchecked(&key.build_command("VCARD", &[]))? {
-            // The key has got another type meanwhile.
-            Reply::Error(text) if text.starts_with(b"WRONGTYPE") => 0,
-            reply => parse_integer(&reply)?,
-        };
-        if count > DUMPED_VECTOR_SET_LEN_MAX {
-            return Ok(Route::Refuse(format!("it has more than {DUMPED_VECTOR_SET_LEN_MAX} vectors: export a file")));
-        }
-        Ok(Route::Dump(0..0))
     }
 
     /// Reads the expiry times of keys, and their payloads into a file.
@@ -216,45 +195,41 @@ impl KeyCopier {
             Route::Dump(span) => span,
         };
         let bytes = usize::try_from(span.end - span.start)?;
-        let mut payload = vec![0; TYPE_BYTES_MAX];
+        let mut payload = vec![0; TYPE_BYTES];
         file.seek(SeekFrom::Start(span.start))?;
         file.read_exact(&mut payload)?;
-        // A conversion may enlarge a payload. Among the values of modules, a filter can be divided, and for DSTORE a time series.
-        let is_series_for_dstore = self.capabilities.is_dstore && TimeSeriesValue::is_value(&payload);
-        if bytes >= LARGE_PAYLOAD_BYTES.min(self.capabilities.argument_bytes_max / 4)
-            && (payload[0] != RDB_TYPE_MODULE || is_filter(&payload) || is_series_for_dstore)
-        {
+        if bytes >= self.large_bytes() && self.capabilities.values.takes_pieces_of(&payload) {
             return self.write_in_pieces(item, Some((file, span)));
         }
         payload.resize(bytes, 0);
-        file.read_exact(&mut payload[TYPE_BYTES_MAX..])?;
+        file.read_exact(&mut payload[TYPE_BYTES..])?;
         self.build_restore(item, payload).map(Some)
     }
 
     fn build_restore(&self, item: &Item, payload: Vec<u8>) -> anyhow::Result<Command> {
         let mut command = item.key.build_command("RESTORE", &[item.deadline_ms.unwrap_or(0).to_string().as_bytes()]);
-        command.args.extend([self.capabilities.convert_payload(payload.into())?, "REPLACE".into(), "ABSTTL".into()]);
+        command.args.extend([
+            self.capabilities.values.convert_payload(payload.into())?,
+            "REPLACE".into(),
+            "ABSTTL".into(),
+        ]);
         Ok(command)
     }
 
-    /// [`Self::write_or_build_command`] for a value that is too large for DUMP. Redis gets a time series in one RESTORE, because its rules
-    /// would aggregate samples that were added later a second time.
+    /// The size from which a payload is written in pieces. A conversion may enlarge it.
+    fn large_bytes(&self) -> usize {
+        LARGE_PAYLOAD_BYTES.min(self.capabilities.values.argument_bytes_max / 4)
+    }
+
+    /// [`Self::write_or_build_command`] for a value that is too large for DUMP.
     fn copy_from_pages(&mut self, item: &Item) -> anyhow::Result<Option<Command>> {
-        let key = &item.key;
-        if self.capabilities.is_dstore
-            || parse_string(&PageSource::call(&mut self.cluster, &key.build_command("TYPE", &[]))?)? != TIME_SERIES_TYPE
-        {
+        if !self.capabilities.values.needs_joined_pages(&mut self.cluster, &item.key)? {
             return self.write_in_pieces(item, None);
         }
-        let mut reader = SeriesReader::new(|command: &Command| PageSource::call(&mut self.cluster, command), key);
-        let Some(mut series) = reader.definition().map_err(classify_error)? else {
-            return Ok(Some(key.build_command("UNLINK", &[])));
-        };
-        while let Some(part) = reader.next_part().map_err(classify_error)? {
-            part.samples().for_each(|sample| series.push(sample));
-            self.capabilities.check_argument_bytes(series.chunk_bytes())?;
+        match self.capabilities.values.join_pages(&mut self.cluster, &item.key).map_err(classify_error)? {
+            Some(payload) => self.build_restore(item, payload).map(Some),
+            None => Ok(Some(item.key.build_command("UNLINK", &[]))),
         }
-        self.build_restore(item, series.dump()).map(Some)
     }
 
     /// Builds a value under a temporary name, from its payload or else from the cluster's pages, and renames it. Returns the command that
@@ -265,28 +240,34 @@ impl KeyCopier {
         mut payload: Option<(&mut SpooledTempFile, &Range<u64>)>,
     ) -> anyhow::Result<Option<Command>> {
         let placed = Key { database: self.destination(key.database), name: key.name.clone() };
-        let KeyCopier { cluster, target, capabilities, directory, .. } = self;
+        let large_bytes = self.large_bytes() / 2;
+        let KeyCopier { cluster, target, capabilities: TargetCapabilities { values, .. }, directory, .. } = self;
         let is_never_interrupted = || Ok(());
         for _ in 0..STAGING_ATTEMPTS_MAX {
             let pieces = |temporary: &Key, sink: &mut CommandSink<'_>| {
-                let sink = &mut |command| capabilities.convert_piece(command, sink);
-                match &mut payload {
-                    Some((file, span)) => {
-                        file.seek(SeekFrom::Start(span.start))?;
-                        emit_payload(&mut file.take(span.end - span.start), temporary, directory, sink)
+                let sink = &mut |command| values.convert_piece(command, sink);
+                let Some((file, span)) = &mut payload else {
+                    let to = CopyDestination { key: temporary, directory, sink };
+                    if PageReader::new(cluster, key).copy_value(to)?.is_some() {
+                        values.record_downgraded_stream();
                     }
-                    None => {
-                        let to = CopyDestination { key: temporary, directory, sink };
-                        if PageReader::new(cluster, key).copy_value(to)?.has_idempotent_ids {
-                            capabilities.record_downgraded_stream();
-                        }
-                        Ok(())
-                    }
-                }
+                    return Ok(());
+                };
+                let converter = ValueConverter {
+                    key: temporary,
+                    directory,
+                    string_bytes_max: STRING_BYTES_MAX,
+                    value_bytes_max: values.argument_bytes_max,
+                    large_bytes,
+                    member_deadline: &|ms| ms,
+                };
+                let converted =
+                    read_payload(file, span, STRING_BYTES_MAX, |mut value| converter.convert(&mut value, sink))?;
+                converted.map_or(Ok(()), |converted| converted.form.finish_as_pieces(temporary, sink))
             };
             let to = RenameDestination { key: &placed, deadline_ms: *deadline_ms, seen: ANY_VERSION };
             let staged = StagedWrite::new(target, TEMPORARY_KEY_PREFIX, to, &is_never_interrupted);
-            match staged.write_temp_key_and_rename(pieces, capabilities.argument_bytes_max).map_err(classify_error)? {
+            match staged.write_temp_key_and_rename(pieces, values.argument_bytes_max).map_err(classify_error)? {
                 None => return Ok(Some(key.build_command("UNLINK", &[]))),
                 Some(ConditionalWriteOutcome::Executed) => return Ok(None),
                 Some(ConditionalWriteOutcome::Refused(why)) => return Err(Unsupported(why).into()),
@@ -324,11 +305,12 @@ impl KeyCopier {
         names: &[Bytes],
         types: &[Bytes],
     ) -> anyhow::Result<Vec<(Bytes, String)>> {
-        let times = (local_time_ms(), self.capabilities.storable_field_deadline());
+        let times = (local_time_ms(), self.capabilities.values.storable_field_deadline());
         let destination = self.destination(database);
         let read = |side: &mut Connection, database: u64, is_dstore: bool| {
-            // DSTORE would have to build a graph for the DUMP of a vector set.
-            let is_dumped = types.iter().map(|type_name| !is_dstore || type_name != VECTOR_SET_TYPE);
+            let is_dumped = types
+                .iter()
+                .map(|type_name| !is_dstore || ValueType::named(type_name).is_none_or(|it| !it.has_slow_dump));
             let keys = Vec::from_iter(names.iter().cloned().zip(is_dumped));
             read_cluster_digests(side, database, &keys, times, STRING_BYTES_MAX)
         };
@@ -358,57 +340,11 @@ fn is_about_value(error: &anyhow::Error) -> bool {
 
 /// Turns an error that concerns only one large value into [`Unsupported`]. The usual cause is a key that is replaced while its pages are read.
 fn classify_error(error: anyhow::Error) -> anyhow::Error {
-    let text = error.root_cause().to_string();
-    match text.find("OOM ").and_then(|at| as_failure_of_target(&text[at..])) {
+    match ErrorReply::of(&error).and_then(|reply| as_failure_of_target(reply.text())) {
         Some(failure) => failure,
-        None if is_about_value(&error) || has_error_code(&error, "NOGROUP") => Unsupported(text).into(),
+        None if is_about_value(&error) || has_error_code(&error, "NOGROUP") => {
+            Unsupported(error.root_cause().to_string()).into()
+        }
         None => error,
     }
-}
-
-/// Makes the commands that create the value of a DUMP payload as the new key `to`.
-fn emit_payload(payload: &mut dyn Read, to: &Key, directory: &Path, sink: &mut CommandSink<'_>) -> anyhow::Result<()> {
-    let mut chunk = vec![0; READ_CHUNK_BYTES];
-    payload.read_exact(&mut chunk[..1])?;
-    if chunk[0] == RDB_TYPE_MODULE {
-        chunk.truncate(1);
-        payload.read_to_end(&mut chunk)?;
-        let Some(value) = module_value::decode(&chunk, STRING_BYTES_MAX)? else {
-            bail!("a payload has an unknown form")
-        };
-        return value.pieces(to, sink);
-    }
-    if ArrayReader::recognizes(&chunk) {
-        let (mut decoder, mut commands) = (ArrayDecoder::new(STRING_BYTES_MAX), ArrayCommands::new(to, directory)?);
-        let mut count = 1;
-        while count > 0 {
-            decoder.feed(&chunk[..count], &mut |item| commands.add(item, sink))?;
-            count = payload.read(&mut chunk)?;
-        }
-        ensure!(decoder.is_complete(), "a payload is cut off");
-        return commands.finish(sink);
-    }
-    let mut reader = FileReader::of_value(rdb_version_for_type(chunk[0]), &chunk[..1], STRING_BYTES_MAX)?;
-    reader.keep_stream_extras();
-    let mut pieces = None;
-    loop {
-        match reader.next()? {
-            None => {
-                let count = payload.read(&mut chunk)?;
-                ensure!(count > 0, "a payload is cut off");
-                reader.feed(&chunk[..count]);
-            }
-            Some(Event::Element(Element::String(text))) => return emit_append_commands(&text.text(), to, sink),
-            Some(Event::Element(element)) => {
-                let pieces = match &mut pieces {
-                    Some(pieces) => pieces,
-                    None => pieces.insert(CommandBuilder::new(to, element.kind(), directory, STRING_BYTES_MAX)?),
-                };
-                pieces.add(element, sink)?;
-            }
-            Some(_) => break,
-        }
-    }
-    let Some(pieces) = pieces else { bail!("a payload has no elements") };
-    pieces.finish(reader.take_stream_extras(), sink)
 }

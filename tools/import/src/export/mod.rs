@@ -14,7 +14,6 @@
 //! | `capabilities`, `preflight` | what the target can hold; the checks and warnings at the start |
 //! | `copier`, `writes` | copy and compare keys; send writes to the target |
 //! | `libraries`, `search` | function libraries; search indexes, aliases and dictionaries |
-//! | `series` | the time series that an old module must not get |
 //! | `costly` | large keys, which are copied less often and lengthen the pause |
 //! | `mirror` | keeps the target up to date, and finds the keys that differ |
 //! | `cutover` | pauses the cluster's writes for the switch |
@@ -31,7 +30,6 @@ mod options;
 mod preflight;
 mod progress;
 mod search;
-mod series;
 mod writes;
 
 use dstore_resp_client::Connection;
@@ -42,7 +40,6 @@ use self::copier::KeyCopier;
 use self::mirror::Mirror;
 pub use self::options::ExportOptions;
 pub use self::progress::{ExportLag, ExportOperator, ExportPhase, LiveExportSummary};
-pub use self::series::newer_series_feature;
 use crate::collector::ChangeCollector;
 
 /// Copies the cluster into the target. With [`ExportOptions::follows`], it goes on until the operator has moved the applications.
@@ -87,6 +84,6 @@ pub fn export(
         mirror.verify_everything()?;
         mirror.verify_without_pause()?
     };
-    let has_downgraded_streams = mirror.sides.capabilities.has_downgraded_streams();
+    let has_downgraded_streams = mirror.sides.capabilities.values.has_downgraded_streams();
     Ok(LiveExportSummary { missing_users, lacks_receipts, has_downgraded_streams, ..summary })
 }

@@ -9,6 +9,7 @@ use dstore_resp_client::{
     Connection, FIRST_CONNECT_TIMEOUT, Target, cluster_time_ms, has_error_code, info_field, source_time_ms,
 };
 use dstore_transfer::command::{Command, Key, format_key_name};
+use dstore_transfer::rdb_format::DOWNGRADE_WARNING;
 use dstore_transfer::scan::{KeyspaceScan, delete_selected_keys};
 use dstore_transfer::selection::Selection;
 
@@ -16,7 +17,6 @@ use super::capabilities::TargetCapabilities;
 use super::options::ExportOptions;
 use super::progress::ExportOperator;
 use super::search::read_other_names;
-use super::series::check_no_newer_series;
 use super::writes::send_write;
 use crate::applier::CHECKPOINT_KEY;
 use crate::definitions::SEARCH_LEFT_OUT_MESSAGE;
@@ -69,9 +69,7 @@ pub(super) fn check_and_warn(
         (false, true) => check_empty(target, capabilities)?,
         (false, false) => check_no_selected_data(target, capabilities, selection)?,
     }
-    if capabilities.has_old_time_series {
-        check_no_newer_series(cluster, selection)?;
-    }
+    capabilities.values.check_no_harmful_values(cluster, selection)?;
     let mut lines = describe_missing_features(cluster, capabilities, selection)?;
     lines.extend(find_missing_users(cluster, target)?);
     if would_lose_receipts(cluster, capabilities)? {
@@ -170,15 +168,13 @@ fn describe_missing_features(
     capabilities: &TargetCapabilities,
     selection: &Selection,
 ) -> anyhow::Result<Vec<String>> {
-    let (mut lines, mut missing) = (Vec::new(), capabilities.describe_missing_types());
+    let (mut lines, mut missing) = (Vec::new(), capabilities.values.describe_missing_types());
     missing.extend((!capabilities.has_search).then_some("search indexes"));
     if !missing.is_empty() {
         lines.push(format!("the target cannot hold: {}. Any of these will be named, and left out", missing.join(", ")));
     }
-    if !capabilities.has_stream_extras() {
-        lines.push(
-            "streams lose what only Redis 8.8 has: the ids of idempotent XADDs, and the marks of XNACK".to_owned(),
-        );
+    if !capabilities.values.has_stream_extras() {
+        lines.push(DOWNGRADE_WARNING.to_owned());
     }
     if selection.destination(0).is_some() && !selection.takes_search() {
         lines.push(SEARCH_LEFT_OUT_MESSAGE.to_owned());

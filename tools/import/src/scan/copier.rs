@@ -3,7 +3,6 @@
 use std::collections::BTreeSet;
 
 use bytes::Bytes;
-use dstore_rdb::Kind;
 use dstore_resp_client::{info_field, is_permanent_error};
 use dstore_transfer::command::Command;
 use dstore_transfer::key_set::KEYS_PER_READ_BATCH;
@@ -119,10 +118,8 @@ impl<'a> ScanCopier<'a> {
                 return Ok(vec![key.build_command("DEL", &[])]);
             }
             Err(error) => return Err(error.context(format!("the key {key}"))),
-            Ok(losses) if losses.has_idempotent_ids => {
-                self.report_loss(format!("{key}: only DUMP shows the ids of its idempotent XADDs"))
-            }
-            Ok(_) => {}
+            Ok(Some(loss)) => self.report_loss(format!("{key}: {loss}")),
+            Ok(None) => {}
         }
         let deadline_ms = value.fetched.deadline_ms.map(|ms| self.deadlines.key_deadline_to_write(ms).to_string());
         Ok(Vec::from_iter(deadline_ms.map(|ms| key.build_command("PEXPIREAT", &[ms.as_bytes()]))))
@@ -135,9 +132,7 @@ impl<'a> ScanCopier<'a> {
         names: &[Bytes],
     ) -> anyhow::Result<(bool, Vec<KeyDifference>)> {
         let mut remaining = self.compare(database, names)?;
-        let copied = Vec::from_iter(
-            remaining.extract_if(.., |found| found.kind != Some(Kind::Module)).map(|found| found.key.name),
-        );
+        let copied = Vec::from_iter(remaining.extract_if(.., |found| found.is_repairable).map(|found| found.key.name));
         self.copy_keys(database, &copied)?;
         remaining.extend(self.compare(database, &copied)?);
         Ok((!copied.is_empty(), remaining))

@@ -3,6 +3,8 @@
 
 use dstore_resp::{Categories, CommandFlags, CommandSpec, Group};
 use dstore_resp_client::{Connection, info_field};
+use dstore_transfer::links::LINKING_COMMANDS;
+use dstore_transfer::replicated::WRITING_CONTAINER;
 
 /// The counters of one server at one moment. They mean something only in comparison with earlier ones.
 #[derive(Clone, Debug, Default, PartialEq)]
@@ -53,7 +55,7 @@ impl WriteCounters {
         let spec = CommandSpec::lookup_full(name.as_bytes()).or_else(|| CommandSpec::lookup(container.as_bytes()));
         let writes = spec.is_none_or(|spec| spec.flags.has(CommandFlags::WRITE)) && name != "psync";
         // Before Redis 7, subcommands are counted under their container.
-        if !writes && name != "xgroup" {
+        if !writes && name != WRITING_CONTAINER {
             self.silent_calls += if name == "config|set" { calls } else { 0 };
             return;
         }
@@ -65,7 +67,7 @@ impl WriteCounters {
         self.calls += calls;
         self.silent_calls += if has_events { 0 } else { calls };
         self.foreign_calls += if core.is_some() { 0 } else { calls };
-        self.rule_calls += if ["ts.createrule", "ts.deleterule"].contains(&name) { calls } else { 0 };
+        self.rule_calls += if LINKING_COMMANDS.contains(&name) { calls } else { 0 };
     }
 
     /// Whether nothing was written since `earlier`. A call alone is no write, because a BRPOP that times out counts as one.

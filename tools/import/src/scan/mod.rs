@@ -21,6 +21,7 @@ use anyhow::{bail, ensure};
 use bytes::Bytes;
 use dstore_transfer::command::Key;
 use dstore_transfer::key_set::{KEYS_PER_READ_BATCH, SpillingKeySet};
+use dstore_transfer::links::CHANGED_LINKS_MESSAGE;
 
 use self::copier::ScanCopier;
 use self::counters::WriteCounters;
@@ -171,10 +172,7 @@ impl ScanImport<'_> {
         if quiet_from.counters.is_some()
             && !quiet_from.all_counters(&start, |now, earlier| now.rule_calls == earlier.rule_calls)
         {
-            self.report.record_doubt(
-                DoubtKind::Outdated,
-                "rules of time series have changed during the import, and may be outdated",
-            );
+            self.report.record_doubt(DoubtKind::Outdated, CHANGED_LINKS_MESSAGE);
         }
         let KeyComparer { source, cluster, .. } = &mut self.copier.sides;
         let summary = ImportSummary {

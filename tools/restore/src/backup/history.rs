@@ -1,7 +1,6 @@
 //! `dstore backup history`: prints the changes of one key in the log archive, and the `dstore undo` commands that revert its largest loss and its last change.
 
 mod compare;
-mod differences;
 mod loss;
 mod name;
 mod value;
@@ -14,18 +13,20 @@ use dstore_client::outcome::Outcome;
 use dstore_config::terminal::say;
 use dstore_kv::{member_count, sample_count};
 use dstore_storage::date::time;
-use dstore_storage::layout::head::Kind;
+use dstore_transfer::ValueType;
+use dstore_transfer::command::Key;
+use dstore_transfer::links::SELECT_BOTH_ADVICE;
 use indicatif::HumanCount;
 
-use self::compare::ValueComparer;
+use self::compare::ComparisonBudget;
 use self::loss::{Loss, LossFinder, expiry_stamp};
+use self::value::KeyVersions;
 use super::timeline::{
     ArchiveSelection, PlaceAndKey, describe_gap, describe_searched_period, escape_glob, show_archive_read_progress,
 };
 use crate::debug::describe::quote_truncated;
 use crate::progress::ProgressLine;
 use crate::restore::TimestampCutoff;
-use crate::undo::revert::is_mergeable;
 
 /// Maximum bytes of a string or JSON document that a key's history shows.
 const VALUE_BYTES_SHOWN: usize = 40;
@@ -49,7 +50,8 @@ impl ListKeyHistory {
         let ((store, period), mut line) = (self.archive.open(self.names.place()?.as_ref())?, ProgressLine::new());
         let name = &self.choose_name(&store, period)?[..];
         let (mut changes, mut last, mut gaps) = (0, None, Vec::new());
-        let (mut comparer, mut losses) = (ValueComparer::new(self.db, name), LossFinder::default());
+        let key = Key { database: self.db.into(), name: name.to_vec().into() };
+        let (mut budget, mut losses) = (ComparisonBudget::default(), LossFinder::default());
         let extent =
             store.read_key_history(&self.archive.cluster_id, (self.db, name), period, &mut |item| match item {
                 KeyHistoryItem::Progress(ms) => show_archive_read_progress(&mut line, ms),
@@ -68,8 +70,9 @@ impl ListKeyHistory {
                 KeyHistoryItem::Change(change, records) => {
                     let at = time(change.stamp.ms());
                     let before = TimestampCutoff::before(expiry_stamp(&change).unwrap_or(change.stamp));
-                    losses.add_change(self.db, name, &change, records);
-                    let details = comparer.describe(&change, records);
+                    let versions = KeyVersions::new(&key, records);
+                    losses.add_change(&change, &versions);
+                    let details = budget.describe(&change, &versions, records);
                     let (what, details) =
                         (describe_change(&change), details.iter().map(|detail| format!("\n    {detail}")));
                     line.print_message(&format!(
@@ -123,18 +126,17 @@ impl ListKeyHistory {
                 true => ("what has expired at", " --persist-expired"),
                 false => ("the largest loss, which began at", ""),
             };
-            if last.and_then(|last| last.after.as_ref()).is_some_and(|now| !is_mergeable(now.head.kind)) {
+            if last.and_then(|last| last.after.as_ref()).is_some_and(|now| !ValueType::of(now.head.kind).is_mergeable())
+            {
                 say(
                     "this type cannot be merged: add --into-db N for a copy of the old value, or put --overwrite in place of --keep-after to replace the key\n",
                 );
             }
             if last
                 .and_then(|last| last.after.as_ref().or(last.before.as_ref()))
-                .is_some_and(|it| it.head.kind == Kind::TimeSeries)
+                .is_some_and(|it| ValueType::of(it.head.kind).has_links)
             {
-                say(
-                    "if this time series has a rule or gets its samples from one, let --match include both series of that rule\n",
-                );
+                say(&format!("{SELECT_BOTH_ADVICE}\n"));
             }
             say(&format!("to get back {what} {}:\n  {} --merge{flag}\n", time(stamp.ms()), undo(stamp..=end)));
         }
@@ -167,7 +169,7 @@ fn describe_change(change: &KeyChange) -> String {
     };
     // Show the member count too: several members share a storage record, so removing a member may remove no record.
     let count = |KeyState { head, value }: &KeyState| member_count(head, value).or_else(|| sample_count(head, value));
-    let noun = if after.head.kind == Kind::TimeSeries { "samples" } else { "members" };
+    let noun = ValueType::of(after.head.kind).element_noun;
     let members = match [before, Some(after)].map(|state| count(state?)) {
         [Some(old), Some(new)] if old != new => format!("; {noun}: from {} to {}", HumanCount(old), HumanCount(new)),
         _ => String::new(),
@@ -177,14 +179,11 @@ fn describe_change(change: &KeyChange) -> String {
 
 fn describe_value(KeyState { head, value }: &KeyState) -> String {
     let kind = head.kind.name();
-    match (head.kind, head.chunked, head.generation) {
+    match (ValueType::of(head.kind).text_behind_head(value), head.chunked, head.generation) {
         (_, Some(chunked), _) => format!("{kind} of {} bytes", HumanCount(chunked.len)),
         (_, None, Some(_)) => kind.to_owned(),
-        (Kind::String, None, None) => format!("{kind} {}", quote_truncated(value, VALUE_BYTES_SHOWN)),
-        (Kind::Json, None, None) => {
-            format!("{kind} {}", quote_truncated(value.get(1..).unwrap_or_default(), VALUE_BYTES_SHOWN))
-        }
-        (_, None, None) => format!("{kind} of {} bytes", HumanCount(value.len() as u64)),
+        (Some(text), None, None) => format!("{kind} {}", quote_truncated(text, VALUE_BYTES_SHOWN)),
+        (None, None, None) => format!("{kind} of {} bytes", HumanCount(value.len() as u64)),
     }
 }
 

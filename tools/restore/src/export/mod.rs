@@ -26,11 +26,12 @@ use dstore_config::data_dir::sync_parent;
 use dstore_config::terminal::say;
 use dstore_storage::date::time;
 use dstore_storage_rocksdb::{RocksEngine, RocksOptions};
+use dstore_transfer::rdb_format::{DOWNGRADE_LOSS, DOWNGRADE_WARNING, RdbFormat};
 use indicatif::HumanCount;
 
 pub use self::by_node::NodeExport;
 use self::live::{LiveExportArgs, ServerUrl};
-use self::write::{ExportSummary, RdbFormat, RdbOptions, RdbSource, write_rdb_file};
+use self::write::{ExportSummary, RdbOptions, RdbSource, write_rdb_file};
 use crate::backup::{back_up, lower_priority_and_throttle};
 use crate::key_file::KeyFileArg;
 use crate::progress::ProgressLine;
@@ -96,8 +97,7 @@ impl StreamExtrasArg {
     fn judge(self, has_downgraded_streams: bool) -> Outcome {
         let mut outcome = Outcome::complete();
         if has_downgraded_streams {
-            let what = "streams have lost the ids of idempotent XADDs, or the marks of XNACK";
-            outcome.lacks_unless_accepted(what, "--skip-stream-extras", self.skip_stream_extras);
+            outcome.lacks_unless_accepted(DOWNGRADE_LOSS, "--skip-stream-extras", self.skip_stream_extras);
         }
         outcome
     }
@@ -240,31 +240,13 @@ fn print_export_summary(written: &ExportSummary) -> Outcome {
         let count = u16::from(written.last_database) + 1;
         say(&format!("the server needs `databases {count}` or more in its configuration\n"));
     }
-    if written.documents > 0 {
-        say(&format!(
-            "{} keys are JSON documents: only a server with a JSON module loads the file\n",
-            written.documents
-        ));
-    }
-    if written.sketches > 0 {
-        say(&format!(
-            "{} keys are Bloom filters or other sketches: only Redis 8, or a Redis with RedisBloom, loads the file\n",
-            written.sketches
-        ));
-    }
-    if written.time_series > 0 {
-        say(&format!(
-            "{} keys are time series: only Redis 8, or a Redis with RedisTimeSeries, loads the file\n",
-            written.time_series
-        ));
+    for (servers, count) in &written.needing_modules {
+        say(&format!("{count} keys are {servers}\n"));
     }
     if written.needs_search {
         say("it has indexes, dictionaries or suggestions: a Redis without the search module needs --no-search\n");
     }
-    let downgraded = (
-        &written.downgraded_streams,
-        "streams lose what only Redis 8.8 has: the ids of idempotent XADDs, and the marks of XNACK",
-    );
+    let downgraded = (&written.downgraded_streams, DOWNGRADE_WARNING);
     for (listing, what) in [downgraded].into_iter().chain(written.losses()) {
         if listing.count > 0 {
             say(&format!("{} {what}\n  {}\n", listing.count, listing.lines.join("\n  ")));

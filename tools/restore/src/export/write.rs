@@ -1,7 +1,7 @@
 //! Writes restored data as an RDB file. Each value is encoded by running DUMP, whose payload has the RDB encoding. A key that the chosen
 //! RDB version cannot hold is reported, and never dropped silently.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs::File;
 use std::io::Write;
 use std::path::Path;
@@ -9,19 +9,17 @@ use std::path::Path;
 use anyhow::{Context as _, bail, ensure};
 use bytes::Bytes;
 use dstore_import::CappedListing;
-use dstore_import::export::newer_series_feature;
 use dstore_kv::{Direction, LuaDialect, evaluate, load_elsewhere};
-use dstore_rdb::{
-    Dialect, FileWriter, ModuleName, ModuleParts, Packing, REDIS_FIELD_DEADLINE_MS_MAX, SketchValue, TimeSeriesValue,
-    has_field_deadlines, is_json, rewrite_hash,
-};
+use dstore_rdb::FileWriter;
 use dstore_resp::{CommandId, CommandSpec, Reply};
 use dstore_search::{save_dictionaries, save_indexes};
 use dstore_storage::Reader;
-use dstore_storage::layout::head::{Head, Kind};
+use dstore_storage::layout::head::Head;
 use dstore_storage::layout::library::{self, Table};
 use dstore_storage::layout::{Stamp, key};
 use dstore_storage_rocksdb::RocksEngine;
+use dstore_transfer::ValueType;
+use dstore_transfer::rdb_format::{FittingPayload, Misfit, RdbFormat};
 use dstore_transfer::selection::Selection;
 use indicatif::{HumanBytes, HumanCount};
 
@@ -35,60 +33,15 @@ const WRITE_BUFFER_BYTES: usize = 1 << 20;
 const SYNC_BYTES: usize = 4 << 20;
 /// Maximum names that the report lists for each kind of omitted or changed data.
 const LISTED_NAMES_MAX: usize = 20;
-/// The RDB type byte for the stream encoding of Redis 8.8, which holds metadata that older servers do not support.
-const RDB_TYPE_STREAM_REDIS_8_8: u8 = 27;
-const RDB_TYPE_MODULE: u8 = 7;
 /// The beginning of the error for a reply beyond its limit.
 const REPLY_TOO_LONG: &[u8] = b"ERR reply exceeds";
 
-/// An RDB format, named after the servers that load it. The formats of Redis are ordered from oldest to newest.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum RdbFormat {
-    #[default]
-    Common,
-    Redis74,
-    Redis88,
-    Valkey,
-}
-
-impl RdbFormat {
-    /// The oldest RDB format of Redis that holds this DUMP payload without loss.
-    fn oldest_for_payload(payload: &[u8]) -> RdbFormat {
-        match payload.first() {
-            Some(&RDB_TYPE_STREAM_REDIS_8_8) => RdbFormat::Redis88,
-            _ if has_field_deadlines(payload) => RdbFormat::Redis74,
-            _ => RdbFormat::Common,
-        }
-    }
-
-    /// The format that values of this type need, if this one cannot hold them. Valkey has no sketches or time series, so they need a format of Redis alone.
-    fn needed_for(self, kind: Kind) -> Option<RdbFormat> {
-        match self {
-            RdbFormat::Redis88 => None,
-            _ if matches!(kind, Kind::VectorSet | Kind::Array) => Some(RdbFormat::Redis88),
-            RdbFormat::Redis74 => None,
-            RdbFormat::Common | RdbFormat::Valkey => {
-                (kind.is_sketch() || kind == Kind::TimeSeries).then_some(RdbFormat::Redis74)
-            }
-        }
-    }
-
-    /// The Lua dialects of the servers that must be able to load a file of this format.
-    fn target_lua_dialects(self) -> &'static [LuaDialect] {
-        match self {
-            RdbFormat::Common => &[LuaDialect::Redis, LuaDialect::Valkey],
-            RdbFormat::Redis74 | RdbFormat::Redis88 => &[LuaDialect::Redis],
-            RdbFormat::Valkey => &[LuaDialect::Valkey],
-        }
-    }
-
-    fn new_file_writer(self) -> FileWriter {
-        match self {
-            RdbFormat::Common => FileWriter::new(Dialect::Common, Packing::default()),
-            RdbFormat::Redis74 => FileWriter::new(Dialect::Redis, Packing::default()),
-            RdbFormat::Redis88 => FileWriter::for_redis_8_8(Packing::default()),
-            RdbFormat::Valkey => FileWriter::new(Dialect::Valkey, Packing::default()),
-        }
+/// The Lua dialects of the servers that must be able to load a file of this format.
+fn target_lua_dialects(format: RdbFormat) -> &'static [LuaDialect] {
+    match format {
+        RdbFormat::Common => &[LuaDialect::Redis, LuaDialect::Valkey],
+        RdbFormat::Redis74 | RdbFormat::Redis88 => &[LuaDialect::Redis],
+        RdbFormat::Valkey => &[LuaDialect::Valkey],
     }
 }
 
@@ -99,14 +52,10 @@ pub(super) struct ExportSummary {
     pub(super) keys: u64,
     /// The highest database that the file selects.
     pub(super) last_database: u8,
-    /// The number of exported keys that are JSON documents.
-    pub(super) documents: u64,
-    /// The same for sketches, such as Bloom filters.
-    pub(super) sketches: u64,
-    /// The same for time series.
-    pub(super) time_series: u64,
-    /// Hashes that are omitted, because the RDB format has no field expiry.
-    pub(super) left_out: CappedListing,
+    /// The number of exported keys that only some servers load, by the text that says which.
+    pub(super) needing_modules: BTreeMap<&'static str, u64>,
+    /// The keys that are omitted, by the text that says why.
+    left_out: BTreeMap<String, CappedListing>,
     /// The streams that lost metadata in the export, because only the RDB format of Redis 8.8 can hold that metadata.
     pub(super) downgraded_streams: CappedListing,
     /// Function libraries that are omitted because they would keep the target server from starting, each with the reason.
@@ -115,34 +64,21 @@ pub(super) struct ExportSummary {
     pub(super) changed_libraries: CappedListing,
     /// Whether only a server with the search module can load the file.
     pub(super) needs_search: bool,
-    pub(super) suggestions_left_out: CappedListing,
-    pub(super) vector_sets_left_out: CappedListing,
-    pub(super) sketches_left_out: CappedListing,
-    pub(super) arrays_left_out: CappedListing,
-    pub(super) time_series_left_out: CappedListing,
     /// The commands that recreate the search indexes and dictionaries which the RDB file omits.
     pub(super) search_commands: Vec<String>,
 }
 
 impl ExportSummary {
     /// The kinds of keys and libraries that the file may lack or change, each with its description.
-    pub(super) fn losses(&self) -> [(&CappedListing, &'static str); 8] {
-        [
-            (&self.left_out, "keys are NOT in the file: fields of these hashes expire (--for redis, or --for valkey)"),
-            (&self.suggestions_left_out, "keys are NOT in the file: they hold suggestions"),
-            (&self.arrays_left_out, "keys are NOT in the file: they hold arrays (--for redis)"),
-            (&self.time_series_left_out, "keys are NOT in the file: they hold time series (--for redis)"),
-            (&self.vector_sets_left_out, "keys are NOT in the file: they hold vector sets (--for redis)"),
-            (
-                &self.sketches_left_out,
-                "keys are NOT in the file: they hold Bloom filters or other sketches (--for redis)",
-            ),
+    pub(super) fn losses(&self) -> Vec<(&CappedListing, &str)> {
+        let libraries = [
             (&self.refused_libraries, "libraries are NOT in the file: the server would refuse them, and not start"),
             (
                 &self.changed_libraries,
                 "libraries work DIFFERENTLY there: the server drops the backslash of \\x, \\u and \\z",
             ),
-        ]
+        ];
+        self.left_out.iter().map(|(what, listing)| (listing, what.as_str())).chain(libraries).collect()
     }
 }
 
@@ -299,7 +235,7 @@ impl RdbExporter {
     /// function names that are already in the file.
     fn write_library(&mut self, name: &[u8], text: &[u8], taken: &mut BTreeSet<String>) -> anyhow::Result<()> {
         let (name, mut loaded) = (name.escape_ascii(), None);
-        for &dialect in self.written.format.target_lua_dialects() {
+        for &dialect in target_lua_dialects(self.written.format) {
             let why = match load_elsewhere(text, dialect) {
                 Ok(library) => match library.functions.iter().find(|function| taken.contains(*function)) {
                     Some(function) => format!("another library has a function {function}"),
@@ -352,21 +288,11 @@ impl RdbExporter {
                     self.written.last_database = self.written.last_database.max(destination.try_into()?);
                 }
                 let head = Head::decode(record)?;
-                // Check that the format supports the type before running DUMP, which is slow for vector sets and large filters.
-                match self.written.format.needed_for(head.kind) {
-                    None => self.write_key(engine, db, &name, head.expires_at_ms, last)?,
+                // Check that the format supports the type before running DUMP, which is slow for some large values.
+                match self.written.format.misfit_of_type(ValueType::of(head.kind), self.has_search) {
+                    None => self.write_key(engine, db, &name, &head, last)?,
                     Some(_) if head.expires_at_ms.is_some_and(|ms| ms <= last.ms()) => {}
-                    Some(needed) if self.may_upgrade => return Err(FormatTooOldError(needed).into()),
-                    Some(_) if head.kind.is_sketch() => {
-                        add_to_listing(&mut self.written.sketches_left_out, describe_key(db, &name))
-                    }
-                    Some(_) if head.kind == Kind::TimeSeries => {
-                        add_to_listing(&mut self.written.time_series_left_out, describe_key(db, &name))
-                    }
-                    Some(_) if head.kind == Kind::Array => {
-                        add_to_listing(&mut self.written.arrays_left_out, describe_key(db, &name))
-                    }
-                    Some(_) => add_to_listing(&mut self.written.vector_sets_left_out, describe_key(db, &name)),
+                    Some(misfit) => self.upgrade_or_leave_out(db, &name, misfit)?,
                 }
                 line.show(|_| format!("{} keys are written", HumanCount(self.written.keys)));
             }
@@ -380,7 +306,7 @@ impl RdbExporter {
         engine: &RocksEngine,
         db: u8,
         name: &Bytes,
-        deadline_ms: Option<u64>,
+        head: &Head,
         last: Stamp,
     ) -> anyhow::Result<()> {
         let spec = CommandSpec::of(CommandId::Dump);
@@ -399,53 +325,32 @@ impl RdbExporter {
             ),
             other => bail!("key {} cannot be written: {other:?}", name.escape_ascii()),
         };
-        let deadline_ms = deadline_ms.map(|ms| i64::try_from(ms).unwrap_or(i64::MAX));
-        if let Some(payload) = self.convert_dump_to_rdb_format(db, name, payload)? {
-            self.rdb.dumped(&name[..], deadline_ms, &payload)?;
-            self.written.keys += 1;
-            self.written.documents += u64::from(is_json(&payload));
-            self.written.sketches += u64::from(SketchValue::name_of(&payload).is_some());
-            self.written.time_series += u64::from(TimeSeriesValue::is_value(&payload));
+        let FittingPayload { payload, is_downgraded } = match self.written.format.convert(payload)? {
+            Ok(fitting) => fitting,
+            Err(misfit) => return Ok(self.upgrade_or_leave_out(db, name, misfit)?),
+        };
+        if is_downgraded {
+            ensure!(!self.may_upgrade, FormatTooOldError(RdbFormat::Redis88));
+            add_to_listing(&mut self.written.downgraded_streams, describe_key(db, name));
+        }
+        let deadline_ms = head.expires_at_ms.map(|ms| i64::try_from(ms).unwrap_or(i64::MAX));
+        self.rdb.dumped(&name[..], deadline_ms, &payload)?;
+        self.written.keys += 1;
+        self.written.needs_search |= ValueType::of(head.kind).needs_search();
+        if let Some(servers) = ValueType::of(head.kind).loaded_by() {
+            *self.written.needing_modules.entry(servers).or_default() += 1;
         }
         if self.rdb.pending() >= WRITE_BUFFER_BYTES { self.flush() } else { Ok(()) }
     }
 
-    /// Converts a DUMP payload to the file's RDB format. None if the format cannot hold the value.
-    fn convert_dump_to_rdb_format(&mut self, db: u8, name: &[u8], payload: Bytes) -> anyhow::Result<Option<Bytes>> {
-        let parts = payload.strip_prefix(&[RDB_TYPE_MODULE]).and_then(|parts| ModuleParts::new(parts, 0).ok());
-        if parts.is_some_and(|parts| parts.name() == ModuleName::SUGGESTIONS) {
-            if !self.has_search {
-                add_to_listing(&mut self.written.suggestions_left_out, describe_key(db, name));
-                return Ok(None);
-            }
-            self.require_search_module()?;
+    /// Lists a key that the file cannot hold. Fails instead if the export is to start over in a format that can.
+    fn upgrade_or_leave_out(&mut self, db: u8, name: &[u8], misfit: Misfit) -> Result<(), FormatTooOldError> {
+        if let Some(needed) = misfit.needed.filter(|_| self.may_upgrade) {
+            return Err(FormatTooOldError(needed));
         }
-        if self.written.format != RdbFormat::Redis88
-            && let Some(feature) = newer_series_feature(&payload)?
-        {
-            // An older server must refuse the whole file by its version, because its module would accept the series.
-            if self.may_upgrade {
-                return Err(FormatTooOldError(RdbFormat::Redis88).into());
-            }
-            let line = format!("{}, with {feature}", describe_key(db, name));
-            add_to_listing(&mut self.written.time_series_left_out, line);
-            return Ok(None);
-        }
-        let hash =
-            |dialect, ms_max: u64| Ok(Some(rewrite_hash(&payload, dialect, usize::MAX, &|ms| ms.min(ms_max))?.into()));
-        match (RdbFormat::oldest_for_payload(&payload), self.written.format) {
-            (needed, format) if self.may_upgrade && needed > format => Err(FormatTooOldError(needed).into()),
-            (RdbFormat::Redis74, RdbFormat::Common) => {
-                add_to_listing(&mut self.written.left_out, describe_key(db, name));
-                Ok(None)
-            }
-            (RdbFormat::Redis74, RdbFormat::Valkey) => hash(Dialect::Valkey, u64::MAX),
-            (RdbFormat::Redis74, _) => hash(Dialect::Redis, REDIS_FIELD_DEADLINE_MS_MAX),
-            (RdbFormat::Redis88, format) if format != RdbFormat::Redis88 => {
-                add_to_listing(&mut self.written.downgraded_streams, describe_key(db, name));
-                Ok(Some(payload))
-            }
-            _ => Ok(Some(payload)),
-        }
+        let listing = self.written.left_out.entry(format!("keys are NOT in the file: {}", misfit.why)).or_default();
+        let feature = misfit.feature.map_or_default(|feature| format!(", with {feature}"));
+        add_to_listing(listing, describe_key(db, name) + &feature);
+        Ok(())
     }
 }

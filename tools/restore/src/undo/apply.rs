@@ -10,15 +10,16 @@ use std::time::Duration;
 use anyhow::ensure;
 use bytes::Bytes;
 use dstore_resp_client::Target;
-use dstore_storage::layout::head::Kind;
+use dstore_transfer::ValueType;
 use dstore_transfer::command::Key;
+use dstore_transfer::merge::UndoSource as _;
 use dstore_transfer::old_value::BackedUpKeyMetadata;
 
 use super::beside::{BesideWriter, RelocatedKeys};
 use super::old_state::KeyspaceAtCutoff;
 use super::scope::UndoKeyFilter;
 use super::tally::OutcomeCounts;
-use crate::undo::revert::{KeyOutcome, KeyReverter, UndoOptions, UndoSource as _, is_mergeable};
+use crate::undo::revert::{KeyOutcome, KeyReverter, UndoOptions};
 
 /// The undo hands keys to its worker threads in batches. A batch is full at `UNDO_BATCH_KEYS_MAX` keys or `UNDO_BATCH_BYTES_MAX` bytes.
 const UNDO_BATCH_KEYS_MAX: usize = 512;
@@ -51,8 +52,8 @@ pub(super) struct UndoWritePhase<'a> {
     pub(super) relocation: Option<Relocation>,
     pub(super) connections: usize,
     pub(super) tally: &'a Mutex<OutcomeCounts>,
-    /// The time series that were merged or brought back so far.
-    pub(super) written_series: Mutex<Vec<Key>>,
+    /// The keys that may have links, and were merged or brought back so far.
+    pub(super) linked_keys: Mutex<Vec<Key>>,
 }
 
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
@@ -74,9 +75,9 @@ impl UndoWritePhase<'_> {
     }
 
     fn backfill_rules(&self, writer: &mut KeyReverter<'_>) -> anyhow::Result<()> {
-        let mut series = lock(&self.written_series);
-        series.sort();
-        for batch in series.chunk_by(|a, b| a.database == b.database).flat_map(|it| it.chunks(UNDO_BATCH_KEYS_MAX)) {
+        let mut keys = lock(&self.linked_keys);
+        keys.sort();
+        for batch in keys.chunk_by(|a, b| a.database == b.database).flat_map(|it| it.chunks(UNDO_BATCH_KEYS_MAX)) {
             for (key, written) in writer.backfill_rules(batch)? {
                 match written {
                     Ok(buckets) => lock(self.tally).merges.buckets += buckets,
@@ -204,8 +205,8 @@ impl UndoWritePhase<'_> {
                 left.push((name.clone(), old));
             }
             let is_written = matches!(fate, KeyOutcome::Merged(_) | KeyOutcome::Added) && !self.rules.is_dry;
-            if is_written && old.is_some_and(|old| old.kind == Kind::TimeSeries) {
-                lock(&self.written_series).push(Key { database: db.into(), name: name.clone() });
+            if is_written && old.is_some_and(|old| ValueType::of(old.kind).has_links) {
+                lock(&self.linked_keys).push(Key { database: db.into(), name: name.clone() });
             }
             if !is_left || self.relocation.is_none() {
                 lock(self.tally).add(db, name, &fate);
@@ -218,8 +219,9 @@ impl UndoWritePhase<'_> {
             }
             lock(self.tally).unrestored_keys += 1;
             let later = self.state.later_changes(&Key { database: db.into(), name: name.clone() })?;
-            let may_merge =
-                self.rules.merges.is_none() && !later.is_deleted && old.is_some_and(|old| is_mergeable(old.kind));
+            let may_merge = self.rules.merges.is_none()
+                && !later.is_deleted
+                && old.is_some_and(|old| ValueType::of(old.kind).is_mergeable());
             let leftovers = &mut lock(self.tally).leftovers;
             if may_merge { &mut leftovers.mergeable } else { &mut leftovers.unmergeable }.insert(db);
         }

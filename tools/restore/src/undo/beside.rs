@@ -1,13 +1,13 @@
 //! [`BesideWriter`]: puts old values into another database, for `--into-db`. It never changes a key that exists there.
 
 use bytes::Bytes;
-use dstore_rdb::{ElementId, StreamExtras};
 use dstore_resp::Reply;
 use dstore_transfer::command::Key;
-use dstore_transfer::old_value::{BackedUpKeyMetadata, BackupReader, ElementSink};
+use dstore_transfer::merge::{LaterChanges, UndoSource};
+use dstore_transfer::old_value::{BackedUpKeyMetadata, BackupReader, CollectionExtras, ElementSink};
 
 use super::old_state::KeyspaceAtCutoff;
-use crate::undo::revert::{KeyOutcome, KeyReverter, LaterChanges, UndoSource};
+use crate::undo::revert::{KeyOutcome, KeyReverter};
 
 /// The old keys of one database, which appear in whichever database is asked for. Nothing has happened to them there.
 pub(super) struct RelocatedKeys<'a> {
@@ -20,7 +20,7 @@ impl BackupReader for RelocatedKeys<'_> {
         self.state.call(self.from_db.into(), args)
     }
 
-    fn each_element(&self, _: u64, name: &[u8], sink: &mut ElementSink<'_>) -> anyhow::Result<Option<StreamExtras>> {
+    fn each_element(&self, _: u64, name: &[u8], sink: &mut ElementSink<'_>) -> anyhow::Result<CollectionExtras> {
         self.state.each_element(self.from_db.into(), name, sink)
     }
 }
@@ -38,7 +38,7 @@ impl UndoSource for RelocatedKeys<'_> {
         Ok(LaterChanges::default())
     }
 
-    fn was_removed(&self, _: &Key, _: ElementId<'_>) -> anyhow::Result<bool> {
+    fn was_removed(&self, _: &Key, _: &[u8]) -> anyhow::Result<bool> {
         Ok(false)
     }
 }

@@ -14,13 +14,13 @@ use dstore_client::outcome::Outcome;
 use dstore_config::terminal::say;
 use dstore_storage::date::time;
 use dstore_storage::layout::{Stamp, key};
+use dstore_transfer::merge::UndoSource as _;
 
 use super::old_state::KeyspaceAtCutoff;
 use super::removals::RemovalTracker;
 use crate::archive_losses::{ArchiveEnd, ArchiveLosses};
 use crate::archive_wait::wait_for_archive_end;
 use crate::restore::TimestampCutoff;
-use crate::undo::revert::UndoSource as _;
 
 /// The minimum pause between two polls of the archived log. After a slow poll the pause is longer: the poll's duration times
 /// `PAUSE_TO_POLL_TIME_RATIO`.

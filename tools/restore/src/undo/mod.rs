@@ -43,6 +43,8 @@ use dstore_resp_client::Target;
 use dstore_storage::date::time;
 use dstore_storage::layout::Stamp;
 use dstore_storage_rocksdb::{RocksEngine, RocksOptions};
+use dstore_transfer::ValueType;
+use dstore_transfer::merge::UndoSource as _;
 use indicatif::{HumanBytes, HumanCount};
 use signal_hook::consts::{SIGINT, SIGTERM};
 
@@ -64,8 +66,7 @@ use crate::definition_name::DefinitionName;
 use crate::progress::ProgressLine;
 use crate::restore::{TimestampCutoff, backup_by_name_prefix, name_prefix, newest_backup_at_or_before, partial};
 use crate::undo::revert::{
-    MergeScope, UndoOptions, UndoSource as _, has_eviction_enabled, is_mergeable, read_cluster_id_and_time,
-    read_database_count,
+    MergeScope, UndoOptions, has_eviction_enabled, read_cluster_id_and_time, read_database_count,
 };
 
 /// The flag that accepts keys and definitions which are not set back.
@@ -414,7 +415,7 @@ impl Undo {
         let mut line = ProgressLine::new();
         for db in scope.databases.iter().copied() {
             state.for_each_key(scope, db, |_, old| {
-                has_mergeable |= is_mergeable(old.kind);
+                has_mergeable |= ValueType::of(old.kind).is_mergeable();
                 *counts.entry(db).or_default() += 1;
                 line.show(|_| format!("counting the keys: {} so far", HumanCount(counts.values().sum())));
                 Ok(())
@@ -470,9 +471,8 @@ impl Undo {
         later.catch_up(&rules.is_stopped, self.dry_run)?;
         let tally = Mutex::new(OutcomeCounts::new(old_keys, self.list || self.dry_run));
         let connections = self.connections.into();
-        let written_series = Mutex::default();
-        let apply =
-            UndoWritePhase { target, state, scope, rules, relocation, connections, tally: &tally, written_series };
+        let linked_keys = Mutex::default();
+        let apply = UndoWritePhase { target, state, scope, rules, relocation, connections, tally: &tally, linked_keys };
         let result = later.poll_archive_while_running(&rules.is_stopped, &mut outcome, || {
             apply.run(self.remove_newer)?;
             definitions.run(target, state, rules)

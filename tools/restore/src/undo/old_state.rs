@@ -6,25 +6,25 @@ use std::ops::ControlFlow;
 use std::sync::atomic::{AtomicBool, AtomicU8, Ordering};
 use std::sync::{Mutex, PoisonError};
 
-use anyhow::{Context as _, bail};
+use anyhow::Context as _;
 use bytes::Bytes;
 use dstore_backup::ClientChange;
-use dstore_kv::Traversal;
-use dstore_rdb::{ElementId, StreamExtras};
-use dstore_resp::{CommandSpec, Reply};
-use dstore_storage::layout::head::{Head, Kind};
+use dstore_resp::Reply;
+use dstore_storage::layout::head::Head;
 use dstore_storage::layout::library::catalog;
 use dstore_storage::layout::{Stamp, key};
 use dstore_storage::{Direction, Reader, WriteOp};
 use dstore_storage_rocksdb::RocksEngine;
+use dstore_transfer::ValueType;
 use dstore_transfer::command::Key;
-use dstore_transfer::old_value::{BackedUpKeyMetadata, BackupReader, ElementSink};
+use dstore_transfer::merge::{LaterChanges, UndoSource};
+use dstore_transfer::old_value::{BackedUpKeyMetadata, BackupReader, CollectionExtras, ElementSink};
 
 use super::marks::Mark;
 use super::scope::UndoKeyFilter;
 use crate::debug::recover::write_batch_with_retries;
+use crate::offline_reader::OfflineReader;
 use crate::restore::{OfflineView, TimestampCutoff};
-use crate::undo::revert::{LaterChanges, UndoSource};
 
 /// Spans of storage keys, each as its start and its end.
 #[derive(Default)]
@@ -97,11 +97,11 @@ impl KeyspaceAtCutoff {
     /// Protects a client's change after `--keep-after` from being reverted by the undo. Only deletions, flushes, and writes to streams and
     /// definitions need protection, because the undo detects other writes by the key's higher version.
     pub(super) fn record_change_to_preserve(&self, change: ClientChange<'_>) -> anyhow::Result<()> {
-        let is_stream = |record: Bytes| Head::decode(&record).is_ok_and(|head| head.kind == Kind::Stream);
+        let has_groups = |record: Bytes| Head::decode(&record).is_ok_and(|head| ValueType::of(head.kind).has_groups);
         match change {
             ClientChange::Deleted(key) => self.set_mark(Mark::Deleted, &[key])?,
             ClientChange::Written(key) => {
-                if !key::is_users(key) || self.engine.get(key)?.is_some_and(is_stream) {
+                if !key::is_users(key) || self.engine.get(key)?.is_some_and(has_groups) {
                     self.set_mark(Mark::Written, &[key])?;
                 }
             }
@@ -142,7 +142,7 @@ impl KeyspaceAtCutoff {
         let data_key = key::encode(db, name);
         // A stream can lose a group without a write to its key.
         Ok(self.is_mistake_known.load(Ordering::Relaxed)
-            && old.kind != Kind::Stream
+            && !ValueType::of(old.kind).has_groups
             && !self.was_deleted_in_mistake(&data_key)?
             && !self.has_mark(Mark::WrittenInMistake, &[&data_key])?)
     }
@@ -258,7 +258,7 @@ impl KeyspaceAtCutoff {
         Ok(BackedUpKeyMetadata {
             kind: head.kind,
             // Consumer group changes do not raise a stream's version.
-            version: (self.is_same_cluster && head.kind != Kind::Stream).then_some(head.version),
+            version: (self.is_same_cluster && !ValueType::of(head.kind).has_groups).then_some(head.version),
             deadline_ms: head.expires_at_ms.map(|ms| i64::try_from(ms).unwrap_or(i64::MAX)),
             bytes,
             is_protected: self.has_change_to_preserve(data_key)?,
@@ -288,41 +288,17 @@ impl UndoSource for KeyspaceAtCutoff {
         })
     }
 
-    fn was_removed(&self, key: &Key, element: ElementId<'_>) -> anyhow::Result<bool> {
-        self.has_mark(Mark::Removed, &[&storage_key(key)?, &element.to_bytes()])
+    fn was_removed(&self, key: &Key, element: &[u8]) -> anyhow::Result<bool> {
+        self.has_mark(Mark::Removed, &[&storage_key(key)?, element])
     }
 }
 
 impl BackupReader for KeyspaceAtCutoff {
     fn call(&self, database: u64, args: &[Bytes]) -> anyhow::Result<Reply> {
-        let spec = CommandSpec::find(args).context("there is no such command")?;
-        let outcome =
-            OfflineView(&self.engine).with_read_context(database.try_into()?, self.now, |view, context| {
-                dstore_kv::evaluate(spec, args, view, context)
-            })?;
-        match outcome.reply {
-            Reply::Error(text) => bail!("key {} cannot be read: {}", args[1].escape_ascii(), text.escape_ascii()),
-            reply => Ok(reply),
-        }
+        OfflineReader { view: OfflineView(&self.engine), at: self.now }.call(database, args)
     }
 
-    fn each_element(
-        &self,
-        database: u64,
-        name: &[u8],
-        sink: &mut ElementSink<'_>,
-    ) -> anyhow::Result<Option<StreamExtras>> {
-        let mut taken = Ok(());
-        let walked = OfflineView(&self.engine).with_read_context(database.try_into()?, self.now, |view, context| {
-            dstore_kv::each_element(name, view, context, &mut |element| {
-                taken = sink(element);
-                if taken.is_ok() { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
-            })
-        })?;
-        taken?;
-        match walked {
-            Traversal::Complete(extras) => Ok(extras),
-            Traversal::Stopped => bail!("key {} cannot be read", name.escape_ascii()),
-        }
+    fn each_element(&self, database: u64, name: &[u8], sink: &mut ElementSink<'_>) -> anyhow::Result<CollectionExtras> {
+        OfflineReader { view: OfflineView(&self.engine), at: self.now }.each_element(database, name, sink)
     }
 }

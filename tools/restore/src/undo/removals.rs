@@ -15,11 +15,11 @@ use dstore_kv::{ChangedRecords, RecordsBefore, each_removed_element};
 use dstore_storage::layout::head::{Head, Kind};
 use dstore_storage::layout::{Generation, Stamp, chunk, key, local};
 use dstore_storage::{Direction, Reader, WriteOp};
+use dstore_transfer::ValueType;
 
 use super::marks::Mark;
 use super::old_state::KeyspaceAtCutoff;
 use crate::debug::recover::write_batch_with_retries;
-use crate::undo::revert::is_mergeable;
 
 /// The first byte of a record in the overlay. A deleted record must hide the old one, so it is stored too.
 const DELETED: u8 = 0;
@@ -151,7 +151,9 @@ impl<'a> RemovalTracker<'a> {
 
     fn apply_write(&self, stamp: Stamp, data_key: &[u8], write: KeyWrite<'_>) -> anyhow::Result<()> {
         let old = decode_head(self.state.engine.get(data_key)?.as_ref())?;
-        let Some(kind) = old.map(|head| head.kind).filter(|kind| is_mergeable(*kind)) else { return Ok(()) };
+        let Some(kind) = old.map(|head| head.kind).filter(|kind| ValueType::of(*kind).is_mergeable()) else {
+            return Ok(());
+        };
         let overlay = Vec::from_iter(write.records.iter().map(|(sub, record)| WriteOp::Put {
             key: Mark::Overlay.key(&[data_key, sub]),
             value: record.as_ref().map_or(vec![DELETED], |record| [&[WRITTEN], &record[..]].concat()).into(),
@@ -174,13 +176,13 @@ impl<'a> RemovalTracker<'a> {
         else {
             if after.is_some() && stamp >= self.keep_after {
                 self.state.set_mark(Mark::Deleted, &[data_key])?;
-            } else if is_applications && !matches!(before.kind, Kind::Stream | Kind::TimeSeries) {
+            } else if is_applications && !ValueType::of(before.kind).outlives_its_elements {
                 self.mark_only_member(data_key, before.kind, chunk.as_deref())?;
             }
             return self.state.set_mark(Mark::Replaced, &[data_key]);
         };
-        // Only a stream has acknowledgements.
-        if !is_applications && before.kind != Kind::Stream {
+        // Only the readers of groups acknowledge.
+        if !is_applications && !ValueType::of(before.kind).has_groups {
             return Ok(());
         }
         // The sweep deletes the records of earlier values.

@@ -4,6 +4,8 @@
 use dstore_client::outcome::Outcome;
 use dstore_config::terminal::say;
 use dstore_import::CappedListing;
+use dstore_transfer::links::{BACKFILLED_LABEL, OTHER_OPTIONS_LABEL, OTHER_OPTIONS_LOSS};
+use dstore_transfer::merge::MADE_PENDING_LABEL;
 use indicatif::HumanCount;
 
 use super::SKIP_CHANGED;
@@ -124,7 +126,7 @@ impl OutcomeCounts {
         for (count, what) in [
             (self.unrestored_keys, "keys do NOT get their old values, because they have changed since"),
             (self.merges.counts.new_deadlines, "merged keys will expire, but had no deadline before"),
-            (self.merges.counts.new_options, "merged time series lack their old retention or duplicate policy"),
+            (self.merges.counts.new_options, OTHER_OPTIONS_LOSS),
         ] {
             if count > 0 {
                 outcome.lacks_unless_accepted(format!("{} {what}", HumanCount(count)), SKIP_CHANGED, skips_changed);
@@ -184,22 +186,14 @@ impl MergeSummary {
         let lines = [
             (added, "Elements added by merging", &[][..]),
             (withheld, "Elements left out, because an application has removed them since", &[]),
-            (self.buckets, "Buckets that the rules of time series have added or corrected", &[]),
-            (
-                made_pending,
-                "Unread stream entries that are now pending, because their group is past them (XAUTOCLAIM gets them)",
-                &[],
-            ),
+            (self.buckets, BACKFILLED_LABEL, &[]),
+            (made_pending, MADE_PENDING_LABEL, &[]),
             (
                 new_deadlines,
                 "Merged keys that WILL EXPIRE, but had no deadline before (PERSIST removes it)",
                 &self.expiring,
             ),
-            (
-                new_options,
-                "Merged time series with ANOTHER RETENTION or duplicate policy than before (TS.ALTER sets them)",
-                &self.altered,
-            ),
+            (new_options, OTHER_OPTIONS_LABEL, &self.altered),
         ];
         for (count, what, names) in lines.into_iter().filter(|(count, ..)| *count > 0) {
             say(&format!("{what}: {}\n", HumanCount(count)));

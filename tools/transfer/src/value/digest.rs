@@ -107,6 +107,14 @@ impl Digest {
         }
     }
 
+    /// A sink that adds each element.
+    pub(crate) fn element_sink(&mut self) -> impl FnMut(Element<'_>) -> anyhow::Result<()> {
+        |element| {
+            self.add(element);
+            Ok(())
+        }
+    }
+
     /// Adds one part of a Redis module's value to the digest; the order of the parts does not matter. The value's type is recorded as
     /// `Kind::String`, because [`Kind::Module`] is reserved for types that the cluster does not support.
     pub fn add_module_value_part(&mut self, part: impl Hash) {
@@ -115,7 +123,7 @@ impl Digest {
 
     /// Adds to the digest all vector set elements that `elements` can decode so far. The set's header is added once, before the first
     /// element. The value's type is recorded as `Kind::String`, as for other module types.
-    pub fn add_vectors(&mut self, elements: &mut VectorSetDecoder) -> Result<(), RdbError> {
+    pub(crate) fn add_vectors(&mut self, elements: &mut VectorSetDecoder) -> Result<(), RdbError> {
         while let Some((header, element)) = elements.next_element()? {
             if self.vectors == 0 {
                 self.add_ordered(Kind::String, header);
@@ -132,18 +140,18 @@ impl Digest {
     }
 
     /// The number of elements, if the value is a vector set. Otherwise 0.
-    pub fn vector_count(&self) -> u64 {
+    pub(crate) fn vector_count(&self) -> u64 {
         self.vectors
     }
 
     /// If the value is a vector set that appears to have no attributes, returns the name of its first element. DUMP may omit attributes, so
     /// `dstore import` asks the server about this element to find out.
-    pub fn sample_vector_if_no_attributes(&self) -> Option<&[u8]> {
+    pub(crate) fn sample_vector_if_no_attributes(&self) -> Option<&[u8]> {
         self.element_without_attributes.as_deref()
     }
 
     /// Adds a field of an entry of a stream.
-    pub fn add_stream_entry_field(&mut self, id: [u8; 16], name: &[u8], value: &[u8]) {
+    pub(crate) fn add_stream_entry_field(&mut self, id: [u8; 16], name: &[u8], value: &[u8]) {
         self.add_ordered(Kind::Stream, (id, name, value));
     }
 

@@ -2,19 +2,20 @@
 //! and decoded whole.
 
 use dstore_rdb::{RdbError, TimeSeriesValue};
-use dstore_storage::layout::head;
 
 use crate::command::Key;
 use crate::digest::Digest;
 use crate::pieces::CommandSink;
-use crate::types;
 use crate::types::time_series::SERIES_BYTES_MAX;
+use crate::types::{self, ValueType};
 
+/// The first byte of the RDB value of any module.
+pub(crate) const RDB_TYPE_MODULE: u8 = 7;
 /// The maximum number of bytes that the RDB encoding adds to a JSON document's text.
 const JSON_OVERHEAD_BYTES_MAX: usize = 64;
 
 /// A decoded value of a module.
-pub trait ModuleValue {
+pub(crate) trait ModuleValue {
     /// Adds the whole value to a digest.
     fn digest(&self, digest: &mut Digest);
 
@@ -33,7 +34,7 @@ pub trait ModuleValue {
 }
 
 /// The result of decoding a module's value. None for an unknown type or encoding.
-pub type ModuleDecodeResult = Result<Option<Box<dyn ModuleValue>>, RdbError>;
+pub(crate) type ModuleDecodeResult = Result<Option<Box<dyn ModuleValue>>, RdbError>;
 
 /// Decodes the values of one module's type.
 pub(crate) struct ModuleDecoder {
@@ -44,15 +45,15 @@ pub(crate) struct ModuleDecoder {
 }
 
 fn decoder_for_value_prefix(start: &[u8]) -> Option<&'static ModuleDecoder> {
-    head::Kind::ALL
-        .iter()
-        .filter_map(|kind| types::transfer_ops_for(*kind).module.as_ref())
+    start.first().filter(|number| **number == RDB_TYPE_MODULE)?;
+    ValueType::all()
+        .filter_map(|(_, value_type)| value_type.module.as_ref())
         .find(|decoder| (decoder.matches_prefix)(start))
 }
 
 /// Whether `start`, the bytes received so far of an RDB value, belongs to a supported Redis module type and is within the size limit,
 /// which filters and time series are exempt from. If so, the caller must buffer the whole value for [`decode`].
-pub fn starts_supported_module_value(start: &[u8], string_bytes_max: usize) -> bool {
+pub(crate) fn starts_supported_module_value(start: &[u8], string_bytes_max: usize) -> bool {
     let is_within_limit = start.len() <= string_bytes_max + JSON_OVERHEAD_BYTES_MAX
         || types::sketch::is_filter(start)
         || (start.len() <= SERIES_BYTES_MAX && TimeSeriesValue::is_value(start));
@@ -60,6 +61,6 @@ pub fn starts_supported_module_value(start: &[u8], string_bytes_max: usize) -> b
 }
 
 /// Decodes a whole value of a module.
-pub fn decode(value: &[u8], string_bytes_max: usize) -> ModuleDecodeResult {
+pub(crate) fn decode(value: &[u8], string_bytes_max: usize) -> ModuleDecodeResult {
     decoder_for_value_prefix(value).map_or(Ok(None), |decoder| (decoder.read)(value, string_bytes_max))
 }

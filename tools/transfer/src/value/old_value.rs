@@ -5,16 +5,17 @@ use std::path::Path;
 
 use anyhow::Context;
 use bytes::Bytes;
-use dstore_rdb::{Element, Kind, StreamExtras};
+use dstore_rdb::{Element, StreamExtras};
 use dstore_resp::Reply;
-use dstore_resp_client::reply::parse_string;
+use dstore_resp_client::reply::parse_optional_string;
 use dstore_storage::layout::head;
 
-use crate::command::Key;
+use crate::command::{Command, Key};
 use crate::digest::Digest;
-use crate::module_value::ModuleValue;
+use crate::module_value::{self, ModuleValue};
+use crate::pages::{CopyDestination, PageReader, PageSource};
 use crate::pieces::{CommandBuilder, CommandSink};
-use crate::{module_value, types};
+use crate::types::ValueType;
 
 /// Every node accepts command arguments up to this size, because its limit cannot be configured any lower.
 pub const ALWAYS_ACCEPTED_ARGUMENT_BYTES: usize = 1 << 20;
@@ -24,7 +25,10 @@ pub const STRING_BYTES_MAX: usize = 1 << 30;
 /// A callback that receives the elements of a collection.
 pub type ElementSink<'a> = dyn FnMut(Element<'_>) -> anyhow::Result<()> + 'a;
 
-/// Read access to the earlier state that an undo restores. It is a trait because this crate depends on neither the storage engine nor
+/// What a collection has besides its elements.
+pub type CollectionExtras = Option<StreamExtras>;
+
+/// Read access to an earlier state, for an undo or a history. It is a trait because this crate depends on neither the storage engine nor
 /// command execution.
 pub trait BackupReader {
     /// Runs a read-only command on the backed-up data.
@@ -39,12 +43,20 @@ pub trait BackupReader {
     /// # Errors
     ///
     /// The data cannot be read, or `sink` has failed.
-    fn each_element(
-        &self,
-        database: u64,
-        name: &[u8],
-        sink: &mut ElementSink<'_>,
-    ) -> anyhow::Result<Option<StreamExtras>>;
+    fn each_element(&self, database: u64, name: &[u8], sink: &mut ElementSink<'_>) -> anyhow::Result<CollectionExtras>;
+}
+
+/// Answers the reads of a [`PageReader`] from a backup.
+pub(crate) struct BackupPages<'a>(pub(crate) &'a dyn BackupReader);
+
+impl PageSource for BackupPages<'_> {
+    fn call(&mut self, command: &Command) -> anyhow::Result<Reply> {
+        self.0.call(command.database, &command.args)
+    }
+
+    fn call_unchecked(&mut self, command: &Command) -> anyhow::Result<Reply> {
+        Ok(self.call(command).unwrap_or_else(|error| Reply::error(error.to_string())))
+    }
 }
 
 /// The metadata of a key as of an undo's target time.
@@ -65,6 +77,7 @@ pub struct BackedUpKeyMetadata {
 }
 
 /// Reads one backed-up key as a DUMP payload, as commands, or as a digest.
+#[derive(Clone, Copy)]
 pub struct BackedUpValue<'a> {
     /// The backed-up data that holds the key.
     pub past: &'a dyn BackupReader,
@@ -75,43 +88,22 @@ pub struct BackedUpValue<'a> {
 }
 
 impl BackedUpValue<'_> {
-    pub(crate) fn run_read_command(&self, name: &str, args: &[&[u8]]) -> anyhow::Result<Option<Bytes>> {
-        match self.past.call(self.key.database, &self.key.build_command(name, args).args)? {
-            Reply::Null => Ok(None),
-            Reply::Parts(parts) => Ok(Some(parts.concat().into())),
-            reply => parse_string(&reply).map(Some),
-        }
+    /// The type of the value.
+    pub fn value_type(&self) -> &'static ValueType {
+        ValueType::of(self.old.kind)
     }
 
     /// Whether the value is too large for one payload of `payload_bytes_max`, and so needs several commands.
     pub fn is_large(&self, payload_bytes_max: usize) -> bool {
-        self.payload_bytes()
-            > types::transfer_ops_for(self.old.kind).small_bytes_max.unwrap_or(payload_bytes_max as u64)
-    }
-
-    /// About the size of the value's payload. A sketch stores no pages of zeros, but its payload has them.
-    fn payload_bytes(&self) -> u64 {
-        if self.old.kind == head::Kind::TimeSeries {
-            return types::time_series::payload_bytes(self).unwrap_or(u64::MAX);
-        }
-        if !self.old.kind.is_sketch() {
-            return self.old.bytes;
-        }
-        match self.past.call(self.key.database, &["MEMORY".into(), "USAGE".into(), self.key.name.clone()]) {
-            Ok(Reply::Integer(bytes)) => self.old.bytes.max(bytes.unsigned_abs()),
-            // Reading the value in pieces will report the error.
-            _ => u64::MAX,
-        }
-    }
-
-    /// Whether a value of this type can be read from the cluster by commands other than DUMP, such as HSCAN.
-    pub fn supports_paged_reads(&self) -> bool {
-        types::transfer_ops_for(self.old.kind).has_pages
+        // Reading the value in pieces will report an error.
+        let bytes = (self.value_type().payload_bytes)(self).unwrap_or(u64::MAX);
+        bytes > self.value_type().small_bytes_max.unwrap_or(payload_bytes_max as u64)
     }
 
     /// The RESTORE payload of a small value. None if the value is gone, as when all its fields have expired.
     pub fn dump_payload(&self) -> anyhow::Result<Option<Bytes>> {
-        (types::transfer_ops_for(self.old.kind).payload)(self)
+        let (name, args) = self.value_type().dump;
+        parse_optional_string(&self.past.call(self.key.database, &self.key.build_command(name, args).args)?)
     }
 
     fn decode_module_value(&self) -> anyhow::Result<Option<Box<dyn ModuleValue>>> {
@@ -123,49 +115,29 @@ impl BackedUpValue<'_> {
 
     /// Computes a fingerprint of the backed-up value, to compare it with the live value at the time `now_ms`.
     pub fn digest(&self, now_ms: i64) -> anyhow::Result<Digest> {
-        let mut digest = Digest::new(now_ms, |ms| ms);
-        (types::transfer_ops_for(self.old.kind).digest_old)(self, &mut digest)?;
+        let (BackedUpValue { past, key, .. }, mut digest) = (*self, Digest::new(now_ms, |ms| ms));
+        if self.value_type().is_collection {
+            past.each_element(key.database, &key.name, &mut digest.element_sink())?;
+        } else if self.value_type().has_pages() {
+            PageReader::new(&mut BackupPages(past), key).digest_as(self.value_type(), &mut digest)?;
+        } else if let Some(value) = self.decode_module_value()? {
+            value.digest(&mut digest);
+        }
         Ok(digest)
     }
 
     /// Sends `sink` the commands that create the value as the new key `to`, without its expiry time.
     pub fn emit_create_commands(&self, to: &Key, directory: &Path, sink: &mut CommandSink<'_>) -> anyhow::Result<()> {
-        (types::transfer_ops_for(self.old.kind).pieces)(self, to, directory, sink)
-    }
-
-    /// Digests a collection, element by element.
-    pub(crate) fn digest_elements(&self, digest: &mut Digest) -> anyhow::Result<()> {
-        self.past.each_element(self.key.database, &self.key.name, &mut |element| {
-            digest.add(element);
-            Ok(())
-        })?;
-        Ok(())
-    }
-
-    /// Makes the commands that create a collection.
-    pub(crate) fn emit_collection_commands(
-        &self,
-        kind: Kind,
-        to: &Key,
-        directory: &Path,
-        sink: &mut CommandSink<'_>,
-    ) -> anyhow::Result<()> {
-        let mut pieces = CommandBuilder::new(to, kind, directory, STRING_BYTES_MAX)?;
-        let extras =
-            self.past.each_element(self.key.database, &self.key.name, &mut |element| pieces.add(element, sink))?;
-        pieces.finish(extras, sink)
-    }
-
-    /// Digests a module's value, which is read as a whole.
-    pub(crate) fn digest_module_value(&self, digest: &mut Digest) -> anyhow::Result<()> {
-        if let Some(value) = self.decode_module_value()? {
-            value.digest(digest);
+        let BackedUpValue { past, key, .. } = *self;
+        if self.value_type().is_collection {
+            let mut pieces = CommandBuilder::new(to, directory, STRING_BYTES_MAX);
+            let extras = past.each_element(key.database, &key.name, &mut |element| pieces.add(element, sink))?;
+            pieces.finish(extras, sink)
+        } else if self.value_type().has_pages() {
+            let to = CopyDestination { key: to, directory, sink };
+            PageReader::new(&mut BackupPages(past), key).copy_as(self.value_type(), to)
+        } else {
+            self.decode_module_value()?.map_or(Ok(()), |value| value.pieces(to, sink))
         }
-        Ok(())
-    }
-
-    /// Makes the commands that create a module's value.
-    pub(crate) fn emit_module_value_commands(&self, to: &Key, sink: &mut CommandSink<'_>) -> anyhow::Result<()> {
-        self.decode_module_value()?.map_or(Ok(()), |value| value.pieces(to, sink))
     }
 }

@@ -4,17 +4,15 @@ use std::path::Path;
 
 use anyhow::bail;
 use bytes::Bytes;
-use dstore_rdb::Kind;
 use dstore_resp::Reply;
 use dstore_resp_client::reply::{parse_scan_page, parse_string};
 use dstore_resp_client::{Connection, Unusable};
-use dstore_storage::layout::head;
 
 use crate::command::{Command, Key};
 use crate::digest::Digest;
 use crate::old_value::{ElementSink, STRING_BYTES_MAX};
 use crate::pieces::{CommandBuilder, CommandSink};
-use crate::types;
+use crate::types::{Pages, ValueType};
 
 /// The maximum number of a collection's elements to request with one command. The reader doubles the number up to this limit, as long as
 /// replies stay below `PAGE_BYTES`.
@@ -45,23 +43,16 @@ impl PageSource for Connection {
 
 /// A paginated reader of one value, with an adaptive page size.
 pub struct PageReader<'a> {
-    cluster: &'a mut dyn PageSource,
+    pub(crate) source: &'a mut dyn PageSource,
     key: &'a Key,
     /// The number of elements to request with the next command.
     count: usize,
     /// The cursor of HSCAN, SSCAN or ZSCAN; none after the last page.
     cursor: Option<Bytes>,
-    pub(crate) losses: CopyLosses,
+    /// The part of the value that no page shows, and that its copy therefore lacks.
+    pub(crate) loss: Option<&'static str>,
     /// Whether the server may print a value in another way than DSTORE does.
     pub(crate) is_foreign: bool,
-}
-
-/// The parts of a value that no page shows, and that its copy therefore lacks.
-#[derive(Clone, Copy, Debug, Default)]
-#[must_use]
-pub struct CopyLosses {
-    /// Whether these include the ids that a stream remembers of idempotent XADDs.
-    pub has_idempotent_ids: bool,
 }
 
 /// Where a value that is read page by page is copied to.
@@ -84,15 +75,8 @@ pub(crate) fn index_range_command(key: &Key, name: &str, from: usize, count: usi
 
 impl<'a> PageReader<'a> {
     /// A reader at the start of the value of `key`.
-    pub fn new(cluster: &'a mut dyn PageSource, key: &'a Key) -> PageReader<'a> {
-        PageReader {
-            cluster,
-            key,
-            count: 16,
-            cursor: Some("0".into()),
-            losses: CopyLosses::default(),
-            is_foreign: false,
-        }
+    pub fn new(source: &'a mut dyn PageSource, key: &'a Key) -> PageReader<'a> {
+        PageReader { source, key, count: 16, cursor: Some("0".into()), loss: None, is_foreign: false }
     }
 
     /// The same for a server that need not be DSTORE.
@@ -102,14 +86,14 @@ impl<'a> PageReader<'a> {
 
     /// Runs a command whose reply needs no pagination.
     pub fn run_unpaged_command(&mut self, command: &Command) -> anyhow::Result<Reply> {
-        self.cluster.call(command)
+        self.source.call(command)
     }
 
     /// Runs a command that came with a later version of Redis. None if the server does not know it.
     pub(crate) fn run_if_known(&mut self, command: &Command) -> anyhow::Result<Option<Reply>> {
-        match self.cluster.call_unchecked(command)? {
+        match self.source.call_unchecked(command)? {
             Reply::Error(text) if text.starts_with(b"ERR unknown command") => Ok(None),
-            Reply::Error(_) => self.cluster.call(command).map(Some),
+            Reply::Error(_) => self.source.call(command).map(Some),
             reply => Ok(Some(reply)),
         }
     }
@@ -118,9 +102,9 @@ impl<'a> PageReader<'a> {
     pub(crate) fn read_page(&mut self, ask: impl Fn(usize) -> Command) -> anyhow::Result<Reply> {
         let reply = loop {
             if self.count == 1 {
-                break self.cluster.call(&ask(1))?;
+                break self.source.call(&ask(1))?;
             }
-            match self.cluster.call_unchecked(&ask(self.count))? {
+            match self.source.call_unchecked(&ask(self.count))? {
                 Reply::Error(_) => self.count /= 2,
                 reply => break reply,
             }
@@ -131,7 +115,7 @@ impl<'a> PageReader<'a> {
     }
 
     /// The next page of HSCAN, SSCAN or ZSCAN that is not empty.
-    pub fn next_scan_page(&mut self, name: &str) -> anyhow::Result<Option<Vec<Bytes>>> {
+    pub(crate) fn next_scan_page(&mut self, name: &str) -> anyhow::Result<Option<Vec<Bytes>>> {
         let key = self.key;
         while let Some(cursor) = self.cursor.take() {
             let (next, items) = parse_scan_page(
@@ -145,49 +129,54 @@ impl<'a> PageReader<'a> {
         Ok(None)
     }
 
-    /// Adds the elements of a collection to a digest.
-    pub(crate) fn digest_elements(&mut self, read: ReadElements, digest: &mut Digest) -> anyhow::Result<()> {
-        let key = self.key;
-        read(self, key, &mut |element| {
-            digest.add(element);
-            Ok(())
-        })
-    }
-
-    /// Makes the commands that create a collection.
-    pub(crate) fn copy_elements(
-        &mut self,
-        read: ReadElements,
-        kind: Kind,
-        to: CopyDestination<'_, '_>,
-    ) -> anyhow::Result<()> {
-        let (key, mut pieces) = (self.key, CommandBuilder::new(to.key, kind, to.directory, STRING_BYTES_MAX)?);
-        read(self, key, &mut |element| pieces.add(element, to.sink))?;
-        pieces.finish(None, to.sink)
-    }
-
     /// Makes the commands that create the value, without its expiry time; none if the key does not exist. If the key is written meanwhile,
-    /// the copy may mix its states.
-    pub fn copy_value(mut self, to: CopyDestination<'_, '_>) -> anyhow::Result<CopyLosses> {
-        let key = self.key;
-        let name = parse_string(&self.run_unpaged_command(&key.build_command("TYPE", &[]))?)?;
-        match head::Kind::ALL.iter().find(|kind| name == kind.name()) {
-            Some(kind) => (types::transfer_ops_for(*kind).copy_pages)(&mut self, key, to)?,
+    /// the copy may mix its states. Returns a description of the part that the copy lacks, if it lacks one.
+    pub fn copy_value(mut self, to: CopyDestination<'_, '_>) -> anyhow::Result<Option<&'static str>> {
+        let name = self.read_type_name()?;
+        match ValueType::named(&name) {
+            Some(value_type) => self.copy_as(value_type, to)?,
             None if name == "none" => {}
             None => bail!(Unusable(format!("this version of dstore does not know its type, {}", name.escape_ascii()))),
         }
-        Ok(self.losses)
+        Ok(self.loss)
     }
 
     /// Adds the whole value to a digest.
     pub fn add_value_to_digest(mut self, digest: &mut Digest) -> anyhow::Result<()> {
-        let key = self.key;
-        let name = parse_string(&self.run_unpaged_command(&key.build_command("TYPE", &[]))?)?;
-        match head::Kind::ALL.iter().find(|kind| name == kind.name()) {
-            Some(kind) => (types::transfer_ops_for(*kind).digest_pages)(&mut self, key, digest)?,
+        let name = self.read_type_name()?;
+        match ValueType::named(&name) {
+            Some(value_type) => self.digest_as(value_type, digest)?,
             None if name == "none" => {}
             // A type that only a newer release knows must not be mistaken for a missing key.
             None => digest.set_unreadable(),
+        }
+        Ok(())
+    }
+
+    fn read_type_name(&mut self) -> anyhow::Result<Bytes> {
+        parse_string(&self.source.call(&self.key.build_command("TYPE", &[]))?)
+    }
+
+    pub(crate) fn copy_as(&mut self, value_type: &ValueType, to: CopyDestination<'_, '_>) -> anyhow::Result<()> {
+        let key = self.key;
+        match value_type.pages {
+            Pages::None(why) => bail!(Unusable::new(why)),
+            Pages::Own { copy, .. } => copy(self, key, to),
+            Pages::Elements(read) => {
+                let mut pieces = CommandBuilder::new(to.key, to.directory, STRING_BYTES_MAX);
+                read(self, key, &mut |element| pieces.add(element, to.sink))?;
+                pieces.finish(None, to.sink)
+            }
+        }
+    }
+
+    pub(crate) fn digest_as(&mut self, value_type: &ValueType, digest: &mut Digest) -> anyhow::Result<()> {
+        let key = self.key;
+        match value_type.pages {
+            // The value then compares as different, not as missing.
+            Pages::None(_) => digest.set_unreadable(),
+            Pages::Own { digest: add, .. } => add(self, key, digest)?,
+            Pages::Elements(read) => read(self, key, &mut digest.element_sink())?,
         }
         Ok(())
     }

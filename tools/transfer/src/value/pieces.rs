@@ -1,6 +1,6 @@
 //! Splits a large value into several commands that create it. A small value needs only one RESTORE.
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use anyhow::{bail, ensure};
 use bytes::Bytes;
@@ -12,15 +12,17 @@ use crate::command::{Command, Key};
 use crate::command_file::CommandFile;
 
 /// The limits on the argument count and the size of one generated command. Elements that do not fit go into the next command.
-const COMMAND_ARGS_MAX: usize = 1000;
-const COMMAND_BYTES_MAX: usize = 128 << 10;
+pub(crate) const COMMAND_ARGS_MAX: usize = 1000;
+pub(crate) const COMMAND_BYTES_MAX: usize = 128 << 10;
 
 /// A callback that receives the generated commands.
 pub type CommandSink<'a> = dyn FnMut(Command) -> anyhow::Result<()> + 'a;
 
 /// Turns the elements of one value into commands.
-pub struct CommandBuilder {
+pub(crate) struct CommandBuilder {
     key: Key,
+    directory: PathBuf,
+    bytes_max: usize,
     /// The command that is being built, and can still take more of the value's elements. `open_bytes` is the size of the elements that it
     /// holds so far.
     open: Command,
@@ -41,44 +43,45 @@ struct StreamCommandBuilder {
 
 impl CommandBuilder {
     /// Creates a builder for the commands that write one value to `key`. The first command is a DEL, which removes any existing value.
-    pub fn new(key: &Key, kind: Kind, directory: &Path, bytes_max: usize) -> anyhow::Result<CommandBuilder> {
-        let mut stream = None;
-        if kind == Kind::Stream {
-            let mut groups = Vec::new();
-            let writer = ValueWriter::new(Shape::new(kind, 0), Dialect::Common, Packing::default(), &mut groups)?;
-            stream = Some(StreamCommandBuilder {
-                entries: CommandFile::new(directory)?,
-                writer,
-                groups,
-                groups_bytes_max: bytes_max,
-            });
+    pub(crate) fn new(key: &Key, directory: &Path, bytes_max: usize) -> CommandBuilder {
+        let open = key.build_command("DEL", &[]);
+        CommandBuilder {
+            key: key.clone(),
+            directory: directory.to_owned(),
+            bytes_max,
+            open,
+            open_bytes: 0,
+            stream: None,
         }
-        Ok(CommandBuilder { key: key.clone(), open: key.build_command("DEL", &[]), open_bytes: 0, stream })
     }
 
     /// Adds an element of a collection.
-    pub fn add(&mut self, element: Element<'_>, sink: &mut CommandSink<'_>) -> anyhow::Result<()> {
-        match (element, &mut self.stream) {
-            (Element::Item(item), _) => self.extend_or_begin_command("RPUSH", &[&item.text()], sink),
-            (Element::Member(member), _) => self.extend_or_begin_command("SADD", &[&member.text()], sink),
-            (Element::Scored { member, score }, _) => {
+    pub(crate) fn add(&mut self, element: Element<'_>, sink: &mut CommandSink<'_>) -> anyhow::Result<()> {
+        match element {
+            Element::Item(item) => self.extend_or_begin_command("RPUSH", &[&item.text()], sink),
+            Element::Member(member) => self.extend_or_begin_command("SADD", &[&member.text()], sink),
+            Element::Scored { member, score } => {
                 self.extend_or_begin_command("ZADD", &[&ScoreText::new(score), &member.text()], sink)
             }
-            (Element::Field { name, value, deadline_ms: None }, _) => {
+            Element::Field { name, value, deadline_ms: None } => {
                 self.extend_or_begin_command("HSET", &[&name.text(), &value.text()], sink)
             }
-            (Element::Field { name, value, deadline_ms: Some(ms) }, _) => self.begin_command(
+            Element::Field { name, value, deadline_ms: Some(ms) } => self.begin_command(
                 "HSETEX",
                 &[b"PXAT", ms.to_string().as_bytes(), b"FIELDS", b"1", &name.text(), &value.text()],
                 sink,
             ),
-            (Element::Stream(part), Some(stream)) => stream.add(&self.key, part),
-            (Element::Stream(_) | Element::String(_) | Element::Module(_), _) => bail!("it is no collection"),
+            Element::Stream(part) => match &mut self.stream {
+                Some(stream) => stream,
+                None => self.stream.insert(StreamCommandBuilder::new(&self.directory, self.bytes_max)?),
+            }
+            .add(&self.key, part),
+            Element::String(_) | Element::Module(_) => bail!("it is no collection"),
         }
     }
 
     /// Completes the value, and passes its remaining commands to `sink`.
-    pub fn finish(self, extras: Option<StreamExtras>, sink: &mut CommandSink<'_>) -> anyhow::Result<()> {
+    pub(crate) fn finish(self, extras: Option<StreamExtras>, sink: &mut CommandSink<'_>) -> anyhow::Result<()> {
         sink(self.open)?;
         let Some(StreamCommandBuilder { entries, writer, mut groups, .. }) = self.stream else { return Ok(()) };
         let version = writer.finish(&mut groups);
@@ -116,6 +119,12 @@ impl CommandBuilder {
 }
 
 impl StreamCommandBuilder {
+    fn new(directory: &Path, groups_bytes_max: usize) -> anyhow::Result<StreamCommandBuilder> {
+        let mut groups = Vec::new();
+        let writer = ValueWriter::new(Shape::new(Kind::Stream, 0), Dialect::Common, Packing::default(), &mut groups)?;
+        Ok(StreamCommandBuilder { entries: CommandFile::new(directory)?, writer, groups, groups_bytes_max })
+    }
+
     fn add(&mut self, key: &Key, mut part: StreamPart<'_>) -> anyhow::Result<()> {
         if let StreamPart::Node(node) = part {
             for entry in node.entries() {
@@ -153,14 +162,13 @@ mod tests {
 
     use super::*;
 
-    fn commands(kind: Kind, elements: &[Element<'_>]) -> Vec<Command> {
+    fn commands(elements: &[Element<'_>]) -> Vec<Command> {
         let mut commands = Vec::new();
         let mut sink = |command| {
             commands.push(command);
             Ok(())
         };
-        let mut pieces =
-            CommandBuilder::new(&Key { database: 0, name: "k".into() }, kind, &std::env::temp_dir(), 1 << 20).unwrap();
+        let mut pieces = CommandBuilder::new(&Key { database: 0, name: "k".into() }, &std::env::temp_dir(), 1 << 20);
         elements.iter().for_each(|element| pieces.add(*element, &mut sink).unwrap());
         pieces.finish(None, &mut sink).unwrap();
         commands
@@ -173,16 +181,16 @@ mod tests {
     #[test]
     fn elements_share_commands() {
         let items = ["a", "b"].map(|item| Element::Item(item.into()));
-        assert_eq!(shown(&commands(Kind::List, &items)), ["DEL k", "RPUSH k a b"]);
+        assert_eq!(shown(&commands(&items)), ["DEL k", "RPUSH k a b"]);
         let scored =
             [("m", 0.5), ("n", f64::INFINITY)].map(|(member, score)| Element::Scored { member: member.into(), score });
-        assert_eq!(shown(&commands(Kind::SortedSet, &scored)), ["DEL k", "ZADD k 0.5 m inf n"]);
+        assert_eq!(shown(&commands(&scored)), ["DEL k", "ZADD k 0.5 m inf n"]);
         let field =
             |name: &'static str, deadline_ms| Element::Field { name: name.into(), value: "1".into(), deadline_ms };
         let fields = [field("f", Some(7)), field("g", None)];
-        assert_eq!(shown(&commands(Kind::Hash, &fields)), ["DEL k", "HSETEX k PXAT 7 FIELDS 1 f 1", "HSET k g 1"]);
+        assert_eq!(shown(&commands(&fields)), ["DEL k", "HSETEX k PXAT 7 FIELDS 1 f 1", "HSET k g 1"]);
         let long = vec![0; COMMAND_BYTES_MAX];
-        assert_eq!(commands(Kind::List, &[Element::Item(long[..].into()); 3]).len(), 4);
+        assert_eq!(commands(&[Element::Item(long[..].into()); 3]).len(), 4);
     }
 
     #[test]
@@ -197,7 +205,7 @@ mod tests {
             StreamPart::Owned(id),
         ]
         .map(Element::Stream);
-        let commands = commands(Kind::Stream, &parts);
+        let commands = commands(&parts);
         assert_eq!(shown(&commands[2..]), ["XSETID k 5-1 ENTRIESADDED 9 MAXDELETEDID 5-1"]);
         let mut restored = PayloadReader::new(&commands[1].args[3], 100).unwrap();
         restored.next().unwrap();

@@ -1,11 +1,11 @@
 //! [`LossFinder`] picks the change in a key's history that has taken the most away. The last change of a key that is in use is the
 //! application's, and not the mistake.
 
-use dstore_backup::{KeyChange, KeyRecords, KeyState, RemovalCause};
+use dstore_backup::{KeyChange, KeyState, RemovalCause};
 use dstore_storage::layout::Stamp;
-use dstore_storage::layout::head::Kind;
+use dstore_transfer::listing::ListedValue;
 
-use super::value::KeyValue;
+use super::value::KeyVersions;
 
 /// A decline of a key's size, in one change or in many.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -33,18 +33,14 @@ pub(super) fn expiry_stamp(change: &KeyChange) -> Option<Stamp> {
     change.before.as_ref()?.head.expires_at_ms.filter(|ms| *ms <= change.stamp.ms()).map(Stamp::from_ms)
 }
 
-fn size_of_value(state: &KeyState, value: &KeyValue<'_>) -> u64 {
-    if let Some(samples) = dstore_kv::sample_count(&state.head, &state.value) {
-        // A series also exists without samples.
-        return 1 + samples;
-    }
-    let groups = (value.head.kind == Kind::Stream).then(|| value.groups()).flatten().map_or(0, |groups| groups.len());
-    value.count().map_or(1, i64::unsigned_abs) + groups as u64
+fn size_of_value(state: &KeyState, value: &ListedValue<'_>) -> u64 {
+    // A value whose elements are not listed also exists without any.
+    value.size().unwrap_or_else(|| 1 + dstore_kv::sample_count(&state.head, &state.value).unwrap_or(0))
 }
 
 impl LossFinder {
-    /// Takes in the next change of the key `name` of database `db`.
-    pub(super) fn add_change(&mut self, db: u8, name: &[u8], change: &KeyChange, records: &KeyRecords) {
+    /// Takes in the next change of the key.
+    pub(super) fn add_change(&mut self, change: &KeyChange, versions: &KeyVersions<'_>) {
         let Some(before) = &change.before else { return };
         let expiry = expiry_stamp(change);
         // Fields that have reached their own deadlines are no loss.
@@ -58,8 +54,8 @@ impl LossFinder {
         let is_same_value =
             |after: &&KeyState| change.removal.is_none() && expiry.is_none() && after.head.kind == before.head.kind;
         let after = change.after.as_ref().filter(is_same_value);
-        let old = size_of_value(before, &KeyValue::before(db, name, before.head, records));
-        let new = after.map_or(0, |after| size_of_value(after, &KeyValue::after(db, name, after.head, records)));
+        let old = size_of_value(before, &versions.before(before));
+        let new = after.map_or(0, |after| size_of_value(after, &versions.after(after)));
         // A value that goes as a whole is a loss of its own: an earlier time would lack its latest elements.
         self.decline = self.decline.filter(|_| after.is_some());
         self.add_sizes(expiry.unwrap_or(change.stamp), change.end, [old, new], expiry.is_some());

@@ -10,15 +10,16 @@ use anyhow::{bail, ensure};
 use dstore_resp::Reply;
 use dstore_resp_client::reply::{parse_number, parse_string};
 use dstore_resp_client::{Connection, RETRY_INTERVAL, RETRY_TIMEOUT, is_permanent_error};
-use dstore_storage::layout::head::Kind;
 use dstore_transfer::command::{Command, Key};
 use dstore_transfer::conditional::{ConditionalWriteOutcome, read_key_versions, run_watched_transaction};
+use dstore_transfer::merge::UndoSource;
 use dstore_transfer::old_value::BackedUpValue;
 use dstore_transfer::pages::PageSource as _;
-use dstore_transfer::staging::refuse_if_oversized;
+use dstore_transfer::pieces::CommandSink;
+use dstore_transfer::staging::{GivenUp, send_in_transactions};
 
-use super::merge::{KeyMerger, MergeFailure, TRANSACTION_BYTES_MAX, is_mergeable};
-use super::{TEMPORARY_KEY_PREFIX, UndoOptions, UndoSource, emit_create_commands};
+use super::merge::{KeyMerger, MergeFailure};
+use super::{TEMPORARY_KEY_PREFIX, UndoOptions};
 
 /// A progress key expires this many seconds after its last change, if no run finishes its value.
 const PROGRESS_KEY_TTL_S: &[u8] = b"2592000";
@@ -48,7 +49,6 @@ pub(super) struct InPlaceWrite<'a> {
     progress: Key,
     /// The number of transactions that are known to be executed.
     executed: u64,
-    refusal: Option<String>,
 }
 
 impl<'a> InPlaceWrite<'a> {
@@ -58,7 +58,7 @@ impl<'a> InPlaceWrite<'a> {
         value: &'a BackedUpValue<'a>,
     ) -> InPlaceWrite<'a> {
         let progress = progress_key(value.key, rules);
-        InPlaceWrite { cluster, source, rules, value, progress, executed: 0, refusal: None }
+        InPlaceWrite { cluster, source, rules, value, progress, executed: 0 }
     }
 
     fn store_progress(&self, executed: u64) -> Command {
@@ -77,24 +77,25 @@ impl<'a> InPlaceWrite<'a> {
     /// Writes what is missing of the value, sets its deadline, and deletes the progress key.
     pub(super) fn finish(mut self, value_bytes_max: usize) -> anyhow::Result<ConditionalWriteOutcome> {
         let BackedUpValue { key, old, .. } = *self.value;
-        if is_mergeable(old.kind) {
+        let refusal = if self.value.value_type().is_mergeable() {
             let mut merger = KeyMerger::new(self.cluster, (self.source, self.rules), key, old);
             // The archive may show the deletion by `begin`.
             merger.yields_to_deletion = false;
             match merger.run(value_bytes_max)? {
-                Ok(_) | Err(MergeFailure::Deleted) => {}
-                Err(MergeFailure::Refused(why)) => self.refusal = Some(why),
-                Err(MergeFailure::Unmergeable(why)) => {
-                    self.remove_progress_key()?;
-                    self.refusal = Some(why);
-                }
+                Ok(_) | Err(MergeFailure::Deleted) => None,
+                Err(MergeFailure::Refused(why)) => Some(why),
+                Err(MergeFailure::Unmergeable(why)) => self.remove_progress_key().map(|()| Some(why))?,
             }
-        } else if let Err(error) = self.send_create_commands(value_bytes_max)
-            && self.refusal.is_none()
-        {
-            return Err(error);
-        }
-        if let Some(why) = self.refusal {
+        } else {
+            match self.send_create_commands(value_bytes_max).map_err(anyhow::Error::downcast::<GivenUp>) {
+                Ok(()) => None,
+                Err(given_up) => match given_up?.0 {
+                    ConditionalWriteOutcome::Refused(why) => Some(why),
+                    outcome => return Ok(outcome),
+                },
+            }
+        };
+        if let Some(why) = refusal {
             return Ok(ConditionalWriteOutcome::Refused(format!("it is not complete: {why}")));
         }
         if let Some(ms) = old.deadline_ms {
@@ -109,38 +110,23 @@ impl<'a> InPlaceWrite<'a> {
     }
 
     fn send_create_commands(&mut self, value_bytes_max: usize) -> anyhow::Result<()> {
-        let (value, rules) = (self.value, self.rules);
-        let (mut queued, mut queued_bytes, mut number) = (Vec::new(), 0, 0);
-        emit_create_commands(value, value.key, &rules.directory, &mut |command| {
-            if let Some(ConditionalWriteOutcome::Refused(why)) = refuse_if_oversized(&command, value_bytes_max) {
-                return self.give_up(why);
-            }
-            if queued_bytes > 0 && queued_bytes + command.memory_bytes() > TRANSACTION_BYTES_MAX {
-                self.send_once(number, std::mem::take(&mut queued))?;
-                (queued_bytes, number) = (0, number + 1);
-            }
+        let (value, rules, mut count) = (self.value, self.rules, 0);
+        let pieces = |sink: &mut CommandSink<'_>| {
             // An application may have written to the key since `begin`.
-            if !command.has_name_in(&["DEL"]) {
-                queued_bytes += command.memory_bytes();
-                queued.push(command);
-            }
-            Ok(())
-        })?;
-        self.send_once(number, queued)
-    }
-
-    fn give_up(&mut self, why: String) -> anyhow::Result<()> {
-        self.refusal = Some(why);
-        bail!("the attempt is given up")
+            let sink = &mut |command: Command| if command.has_name_in(&["DEL"]) { Ok(()) } else { sink(command) };
+            value.emit_create_commands(value.key, &rules.directory, sink)
+        };
+        send_in_transactions(pieces, value_bytes_max, |commands| {
+            count += 1;
+            self.send_once(count - 1, commands)
+        })
     }
 
     /// Executes the transaction with this number, counted from 0, unless that has happened before.
     fn send_once(&mut self, number: u64, mut commands: Vec<Command>) -> anyhow::Result<()> {
         commands.push(self.store_progress(number + 1));
         let (key, progress, began) = (self.value.key, self.progress.clone(), Instant::now());
-        // Pieces of a string, a document or a filter would damage a value that an application has put in its place.
-        let is_guarded =
-            matches!(self.value.old.kind, Kind::String | Kind::Json | Kind::BloomFilter | Kind::CuckooFilter);
+        let is_guarded = !self.value.value_type().has_independent_pieces;
         let names = [&progress.name, &key.name];
         let watched = 1 + usize::from(is_guarded);
         while self.executed <= number {
@@ -169,7 +155,7 @@ impl<'a> InPlaceWrite<'a> {
                 };
             match outcome {
                 ConditionalWriteOutcome::Executed => self.executed = number + 1,
-                ConditionalWriteOutcome::Refused(why) => return self.give_up(why),
+                ConditionalWriteOutcome::Refused(_) => bail!(GivenUp(outcome)),
                 ConditionalWriteOutcome::NotExecuted | ConditionalWriteOutcome::Unknown => {
                     std::thread::sleep(RETRY_INTERVAL)
                 }
@@ -181,6 +167,6 @@ impl<'a> InPlaceWrite<'a> {
     /// Gives up, and keeps later runs from continuing: the key no longer has what the executed transactions were to write.
     fn give_up_for_good(&mut self, why: &str) -> anyhow::Result<()> {
         self.remove_progress_key()?;
-        self.give_up(why.to_owned())
+        bail!(GivenUp(ConditionalWriteOutcome::Refused(why.to_owned())))
     }
 }

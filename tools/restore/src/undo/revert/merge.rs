@@ -6,33 +6,15 @@ use std::time::Instant;
 use anyhow::{bail, ensure};
 use dstore_resp::Reply;
 use dstore_resp_client::{Connection, RETRY_INTERVAL, RETRY_TIMEOUT};
-use dstore_storage::layout::head::Kind;
+use dstore_transfer::ValueType;
 use dstore_transfer::command::{Command, Key};
 use dstore_transfer::conditional::{ConditionalWriteOutcome, run_watched_transaction};
+use dstore_transfer::merge::{Merge, UndoSource, is_unmergeable_error};
 use dstore_transfer::old_value::BackedUpKeyMetadata;
 use dstore_transfer::pages::PageSource as _;
-use dstore_transfer::staging::refuse_if_oversized;
+use dstore_transfer::staging::{GivenUp, send_in_transactions};
 
-use super::merge_commands::MergeCommands;
-use super::{UndoOptions, UndoSource};
-
-/// The size of each transaction of a merge. Other clients' commands run between two of them.
-pub(super) const TRANSACTION_BYTES_MAX: usize = 256 << 10;
-
-/// The beginnings of the errors that say that a key cannot be merged: it has another type, its ids overlap with the old ones, or the
-/// cluster lacks KV.XMERGE.
-const UNMERGEABLE_ERRORS: [&str; 3] = ["WRONGTYPE ", "ERR the ids of the streams overlap", "ERR unknown command"];
-
-/// Whether old values of this type can be merged into newer ones.
-///
-/// A list cannot: its elements have no identity, and only the application knows at which end the older ones belong.
-pub(crate) fn is_mergeable(kind: Kind) -> bool {
-    match kind {
-        Kind::Hash | Kind::Set | Kind::SortedSet | Kind::Stream | Kind::TimeSeries => true,
-        Kind::String | Kind::List | Kind::Json | Kind::Suggestions | Kind::VectorSet | Kind::Array => false,
-        Kind::BloomFilter | Kind::CuckooFilter | Kind::CountMin | Kind::TopK | Kind::TDigest => false,
-    }
-}
+use super::UndoOptions;
 
 /// What merging has done to the elements of one or more keys.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -79,10 +61,7 @@ pub(super) struct KeyMerger<'a> {
     pub(super) yields_to_deletion: bool,
     /// Whether the key is expected to be missing. The transaction that creates it then sets its deadline, so no interruption loses that.
     pub(super) creates_key: bool,
-    queued: Vec<Command>,
-    queued_bytes: usize,
     counts: MergeCounts,
-    failure: Option<MergeFailure>,
 }
 
 impl<'a> KeyMerger<'a> {
@@ -100,66 +79,40 @@ impl<'a> KeyMerger<'a> {
             old,
             yields_to_deletion: true,
             creates_key: false,
-            queued: Vec::new(),
-            queued_bytes: 0,
             counts: MergeCounts::default(),
-            failure: None,
         }
     }
 
     /// Merges the key. `value_bytes_max` is the longest argument that the cluster accepts.
     pub(super) fn run(mut self, value_bytes_max: usize) -> anyhow::Result<Result<MergeCounts, MergeFailure>> {
-        let (mut commands, kind) = (MergeCommands::new(self.source, self.key), self.old.kind);
+        let (source, key, kind) = (self.source, self.key, self.old.kind);
         let is_written_in_place = !self.yields_to_deletion;
-        let is_new = self.creates_key || is_written_in_place || self.source.later_changes(self.key)?.is_replaced;
-        let mut is_check = kind == Kind::Stream;
-        let sink = &mut |command: Command| {
-            if let Some(refusal) = refuse_if_oversized(&command, value_bytes_max) {
-                return self.give_up_if_refused(refusal);
+        let is_new = self.creates_key || is_written_in_place || source.later_changes(key)?.is_replaced;
+        let mut merge = Merge { source, key, is_new, withheld: 0 };
+        let mut has_check = ValueType::of(kind).merge_begins_with_check;
+        let send = |mut commands: Vec<Command>| {
+            if std::mem::take(&mut has_check) && commands.len() > 1 {
+                self.send(vec![commands.remove(0)])?;
             }
-            self.queue(command)?;
-            if std::mem::take(&mut is_check) { self.flush() } else { Ok(()) }
+            self.send(commands)
         };
-        let emitted = match kind {
-            Kind::Stream => commands.emit_stream(sink),
-            Kind::TimeSeries => commands.emit_series(is_new, sink),
-            _ => commands.emit_members(sink),
+        let Err(error) = send_in_transactions(|sink| merge.emit(kind, sink), value_bytes_max, send) else {
+            return Ok(Ok(MergeCounts { withheld: merge.withheld, ..self.counts }));
         };
-        let sent = emitted.and_then(|()| self.flush());
-        match self.failure {
-            Some(failure) => Ok(Err(failure)),
-            None => sent.map(|()| Ok(MergeCounts { withheld: commands.withheld, ..self.counts })),
-        }
+        Ok(Err(match error.downcast::<GivenUp>()?.0 {
+            ConditionalWriteOutcome::Refused(why) if is_unmergeable_error(&why) => MergeFailure::Unmergeable(why),
+            ConditionalWriteOutcome::Refused(why) => MergeFailure::Refused(why),
+            // `send` repeats a transaction after any other outcome, unless the key is deleted.
+            _ => MergeFailure::Deleted,
+        }))
     }
 
-    fn give_up(&mut self, failure: MergeFailure) -> anyhow::Result<()> {
-        self.failure = Some(failure);
-        bail!("the merge is given up")
-    }
-
-    fn give_up_if_refused(&mut self, outcome: ConditionalWriteOutcome) -> anyhow::Result<()> {
-        let ConditionalWriteOutcome::Refused(why) = outcome else { return Ok(()) };
-        let is_unmergeable = UNMERGEABLE_ERRORS.iter().any(|start| why.starts_with(start));
-        self.give_up(if is_unmergeable { MergeFailure::Unmergeable(why) } else { MergeFailure::Refused(why) })
-    }
-
-    fn queue(&mut self, command: Command) -> anyhow::Result<()> {
-        if self.queued_bytes + command.memory_bytes() > TRANSACTION_BYTES_MAX {
-            self.flush()?;
-        }
-        self.queued_bytes += command.memory_bytes();
-        self.queued.push(command);
-        Ok(())
-    }
-
-    /// Sends the queued commands as one transaction, and again until the cluster confirms it.
-    fn flush(&mut self) -> anyhow::Result<()> {
-        if self.queued.is_empty() {
+    /// Sends commands as one transaction, and again until the cluster confirms it.
+    fn send(&mut self, mut commands: Vec<Command>) -> anyhow::Result<()> {
+        if commands.is_empty() {
             return Ok(());
         }
-        let mut commands = vec![self.key.build_command("EXISTS", &[])];
-        commands.append(&mut self.queued);
-        self.queued_bytes = 0;
+        commands.insert(0, self.key.build_command("EXISTS", &[]));
         let counted = commands.len();
         if std::mem::take(&mut self.creates_key) {
             commands.extend(self.deadline_command());
@@ -168,7 +121,7 @@ impl<'a> KeyMerger<'a> {
         loop {
             self.rules.check_interrupt()?;
             if self.yields_to_deletion && self.source.later_changes(self.key)?.is_deleted {
-                return self.give_up(MergeFailure::Deleted);
+                bail!(GivenUp(ConditionalWriteOutcome::NotExecuted));
             }
             let outcome = match run_watched_transaction(self.cluster, (&[], &[]), &commands)? {
                 Ok(replies) => match replies.iter().find(|reply| matches!(reply, Reply::Error(_))) {
@@ -177,7 +130,7 @@ impl<'a> KeyMerger<'a> {
                 },
                 Err(outcome) => outcome,
             };
-            self.give_up_if_refused(outcome)?;
+            ensure!(!matches!(outcome, ConditionalWriteOutcome::Refused(_)), GivenUp(outcome));
             ensure!(began.elapsed() < RETRY_TIMEOUT, "the cluster does not take the key {}", self.key);
             std::thread::sleep(RETRY_INTERVAL);
         }

@@ -8,65 +8,22 @@
 
 mod definitions;
 mod in_place;
-mod json_pieces;
 mod merge;
-mod merge_commands;
-mod series;
 mod writer;
 
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 pub(crate) use self::definitions::{Definition, DefinitionContent, DefinitionState, DefinitionWriter};
-pub(crate) use self::merge::{MergeCounts, is_mergeable};
+pub(crate) use self::merge::MergeCounts;
 pub(crate) use self::writer::KeyReverter;
 use anyhow::Context as _;
-use dstore_rdb::ElementId;
 use dstore_resp::{DatabaseCount, Reply};
-use dstore_resp_client::reply::parse_string;
 use dstore_resp_client::{Connection, Target, cluster_time_ms, info_field, is_permanent_error};
-use dstore_storage::layout::head::Kind;
-use dstore_transfer::command::Key;
-use dstore_transfer::old_value::{BackedUpValue, BackupReader};
-use dstore_transfer::pieces::CommandSink;
 
 /// The prefix of the temporary keys that an undo creates in the cluster.
 pub(crate) const TEMPORARY_KEY_PREFIX: &str = "dstore:undo:";
-
-/// The old values of an undo, and what the archive shows of their keys since the target time.
-pub(crate) trait UndoSource: BackupReader {
-    /// The undo's target time, in milliseconds since the Unix epoch.
-    fn cutoff_ms(&self) -> u64;
-
-    /// The time that commands on the old values take for the present.
-    fn now_ms(&self) -> u64;
-
-    /// What has happened to a key since the target time.
-    ///
-    /// # Errors
-    ///
-    /// The data cannot be read.
-    fn later_changes(&self, key: &Key) -> anyhow::Result<LaterChanges>;
-
-    /// Whether an application has removed this element from a key after the mistake, so that it must not come back.
-    ///
-    /// # Errors
-    ///
-    /// The data cannot be read.
-    fn was_removed(&self, key: &Key, element: ElementId<'_>) -> anyhow::Result<bool>;
-}
-
-/// What the archive shows of one key since the undo's target time.
-#[derive(Clone, Copy, Debug, Default)]
-pub(crate) struct LaterChanges {
-    /// Whether the old value was deleted or replaced as a whole.
-    pub(crate) is_replaced: bool,
-    /// Whether the key was deleted so late that the undo must keep that deletion.
-    pub(crate) is_deleted: bool,
-    /// Whether [`UndoSource::was_removed`] is true for any of its elements.
-    pub(crate) has_removals: bool,
-}
 
 /// The keys that an undo merges.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -126,23 +83,6 @@ pub(crate) enum KeyOutcome {
     Protected,
     /// The key could not be written, for the given reason.
     Failed(String),
-}
-
-/// Sends `sink` the commands that create a large value as the new key `to`.
-fn emit_create_commands(
-    value: &BackedUpValue<'_>,
-    to: &Key,
-    directory: &Path,
-    sink: &mut CommandSink<'_>,
-) -> anyhow::Result<()> {
-    if value.old.kind != Kind::Json {
-        return value.emit_create_commands(to, directory, sink);
-    }
-    let text = match value.past.call(value.key.database, &value.key.build_command("JSON.GET", &[]).args)? {
-        Reply::Parts(parts) => parts.concat().into(),
-        reply => parse_string(&reply)?,
-    };
-    json_pieces::emit_json_commands(to, "$", &text, sink)
 }
 
 /// Whether a database has no keys. False if the user may not look.

@@ -9,10 +9,12 @@ use dstore_resp::Reply;
 use dstore_resp_client::reply::{parse_number, parse_string, parse_strings};
 use dstore_resp_client::{Connection, RETRY_INTERVAL, RETRY_TIMEOUT, Target, cluster_time_ms, is_permanent_error};
 use dstore_storage::layout::Stamp;
-use dstore_storage::layout::head::Kind;
+use dstore_transfer::ValueType;
 use dstore_transfer::command::{Command, Key};
 use dstore_transfer::compare::{KeyDigest, read_cluster_digests};
 use dstore_transfer::conditional::{self, ConditionalWriteOutcome};
+use dstore_transfer::links::{Backfills, backfill_rules, has_other_options};
+use dstore_transfer::merge::UndoSource;
 use dstore_transfer::old_value::{
     ALWAYS_ACCEPTED_ARGUMENT_BYTES, BackedUpKeyMetadata, BackedUpValue, STRING_BYTES_MAX,
 };
@@ -20,9 +22,8 @@ use dstore_transfer::pages::PageSource as _;
 use dstore_transfer::staging::{RenameDestination, StagedWrite, refuse_if_oversized};
 
 use super::in_place::{InPlaceWrite, is_unfinished};
-use super::merge::{KeyMerger, MergeCounts, MergeFailure, is_mergeable};
-use super::series::{Backfills, backfill_rules, has_other_options};
-use super::{KeyOutcome, MergeScope, TEMPORARY_KEY_PREFIX, UndoOptions, UndoSource, emit_create_commands};
+use super::merge::{KeyMerger, MergeCounts, MergeFailure};
+use super::{KeyOutcome, MergeScope, TEMPORARY_KEY_PREFIX, UndoOptions};
 
 /// A value above this size is written by several commands, so that it does not block other clients.
 const RESTORE_PAYLOAD_BYTES_MAX: usize = 4 << 20;
@@ -111,9 +112,8 @@ fn is_at_or_after(version: u64, threshold: u64) -> bool {
 }
 
 /// Whether writing in place gets around this refusal of a staged write.
-fn needs_write_in_place(kind: Kind, refusal: &str) -> bool {
-    // A staged stream gets all its groups as one argument.
-    let has_large_groups = kind == Kind::Stream && refusal.ends_with("--value-bytes-max");
+fn needs_write_in_place(value_type: &ValueType, refusal: &str) -> bool {
+    let has_large_groups = value_type.has_groups && refusal.ends_with("--value-bytes-max");
     has_large_groups || TOO_LARGE_TO_RENAME_ERRORS.iter().any(|part| refusal.contains(part))
 }
 
@@ -202,7 +202,7 @@ impl<'a> KeyReverter<'a> {
             if version != 0 && !(is_large && (task.is_merged || task.is_unfinished)) {
                 asked.push((
                     task.key.name.clone(),
-                    !value.supports_paged_reads() || !value.is_large(RESTORE_PAYLOAD_BYTES_MAX),
+                    !value.value_type().has_pages() || !value.is_large(RESTORE_PAYLOAD_BYTES_MAX),
                 ));
                 compared.push((KeyDigest::new(value.digest(now_ms)?, old.deadline_ms), task));
             }
@@ -223,7 +223,7 @@ impl<'a> KeyReverter<'a> {
 
     /// Whether a key that differs from its old value, and has this version now, is to be merged.
     fn should_merge(&self, value: &BackedUpValue<'_>, version: u64) -> anyhow::Result<bool> {
-        let Some(scope) = self.rules.merges.filter(|_| is_mergeable(value.old.kind)) else { return Ok(false) };
+        let Some(scope) = self.rules.merges.filter(|_| value.value_type().is_mergeable()) else { return Ok(false) };
         let later = self.past.later_changes(value.key)?;
         // A missing key comes back whole, in one step, unless some of its elements must stay away.
         let is_wanted = if version == 0 { later.has_removals } else { scope == MergeScope::All || later.is_replaced };
@@ -247,7 +247,7 @@ impl<'a> KeyReverter<'a> {
                     let deadline = self.cluster.call(&task.key.build_command("PEXPIRETIME", &[]))?;
                     counts.new_deadlines = matches!(deadline, Reply::Integer(0..)).into();
                 }
-                if old.kind == Kind::TimeSeries {
+                if ValueType::of(old.kind).has_links {
                     counts.new_options = has_other_options(&mut self.cluster, self.past, &task.key)?.into();
                 }
                 task.fate = Some(KeyOutcome::Merged(counts));
@@ -259,15 +259,15 @@ impl<'a> KeyReverter<'a> {
         Ok(())
     }
 
-    /// Lets the old rules of these time series, which are of one database, write the buckets that they have missed. Call it once their
+    /// Lets the old rules of these linked keys, which are of one database, write the buckets that they have missed. Call it once their
     /// destinations are back too.
     ///
     /// # Errors
     ///
     /// The cluster cannot be reached for minutes, or the undo is stopped.
-    pub(crate) fn backfill_rules<'k>(&mut self, series: &'k [Key]) -> anyhow::Result<Backfills<'k>> {
+    pub(crate) fn backfill_rules<'k>(&mut self, keys: &'k [Key]) -> anyhow::Result<Backfills<'k>> {
         self.rules.check_interrupt()?;
-        backfill_rules(&mut self.cluster, self.past, series)
+        backfill_rules(&mut self.cluster, self.past, keys)
     }
 
     fn write_pending_keys(&mut self, tasks: &mut [KeyUndoTask]) -> anyhow::Result<()> {
@@ -338,10 +338,10 @@ impl<'a> KeyReverter<'a> {
                 (format!("{TEMPORARY_KEY_PREFIX}{}:", rules.id), || rules.check_interrupt());
             let written = StagedWrite::new(&mut self.cluster, &prefix, to, &check_interrupt)
                 .write_temp_key_and_rename(
-                    |temporary, sink| emit_create_commands(value, temporary, &rules.directory, sink),
+                    |temporary, sink| value.emit_create_commands(temporary, &rules.directory, sink),
                     limit,
                 )?;
-            if !matches!(&written, Some(ConditionalWriteOutcome::Refused(why)) if needs_write_in_place(value.old.kind, why))
+            if !matches!(&written, Some(ConditionalWriteOutcome::Refused(why)) if needs_write_in_place(value.value_type(), why))
             {
                 return Ok(written);
             }

@@ -2,37 +2,46 @@
 
 use std::path::Path;
 
-use dstore_rdb::{ArrayPart, ArrayReader, Kind, RdbError};
+use bytes::Bytes;
+use dstore_rdb::{ArrayPart, ArrayReader, RdbError};
 use dstore_resp::Reply;
 use dstore_resp_client::reply::{parse_array, parse_number, parse_string, unexpected_reply_error};
 
-use super::ValueTypeTransferOps;
+use super::{Availability, Pages, ValueType, WHOLE};
 use crate::command::{Command, Key};
+use crate::differences::{Content, Item};
 use crate::digest::Digest;
-use crate::old_value::{BackedUpValue, STRING_BYTES_MAX};
-use crate::pages::{PageReader, PageSource};
+use crate::encoded::{ELEMENT_OVERHEAD_BYTES, EncodedValue, ValueConverter, ValueForm};
+use crate::listing::{ItemListing, ListedValue, Listing, count_argument};
+use crate::old_value::STRING_BYTES_MAX;
+use crate::pages::{CopyDestination, PageReader};
 use crate::pieces::{CommandBuilder, CommandSink};
+use crate::rdb_format::RdbFormat;
+use crate::target::PROBE_KEY;
 
 /// The highest index of an array.
 const INDEX_MAX: u64 = u64::MAX - 1;
 
-pub(super) const TRANSFER_OPS: ValueTypeTransferOps = ValueTypeTransferOps {
-    module: None,
-    has_pages: true,
-    digest_pages,
-    copy_pages: |pages, key, to| copy_pages(pages, key, to.key, to.directory, to.sink),
-    digest_old: |value, digest| digest_pages(&mut PageReader::new(&mut Backup(value), value.key), value.key, digest),
+pub(super) const TYPE: ValueType = ValueType {
+    has_independent_pieces: true,
+    pages: Pages::Own { digest: digest_pages, copy: copy_pages },
     // A payload has up to 18 bytes for an element that is stored in 3.
     small_bytes_max: Some(128 << 10),
-    payload: |value| value.run_read_command("DUMP", &[]),
-    pieces: |value, to, directory, sink| {
-        copy_pages(&mut PageReader::new(&mut Backup(value), value.key), value.key, to, directory, sink)
-    },
+    listing: Listing::Items(ItemListing { first: first_items, ..ItemListing::of_collection("ARCOUNT") }),
+    availability: Some(Availability {
+        plural: "arrays",
+        probe: &["ARLEN", PROBE_KEY],
+        format: RdbFormat::Redis88,
+        needs_search: false,
+        left_out: "they hold arrays (--for redis)",
+        loaded_by: None,
+    }),
+    ..WHOLE
 };
 
 /// What makes up an array.
 #[derive(Clone, Copy, Hash)]
-pub enum ArrayItem<'a> {
+pub(crate) enum ArrayItem<'a> {
     /// The index that ARINSERT writes next.
     Cursor(u64),
     /// An index and its value.
@@ -40,7 +49,7 @@ pub enum ArrayItem<'a> {
 }
 
 /// Decodes the RDB value of an array, which may come in pieces of any size.
-pub struct ArrayDecoder {
+pub(crate) struct ArrayDecoder {
     reader: ArrayReader,
     /// The beginning of a part whose end has not come yet.
     unread: Vec<u8>,
@@ -48,12 +57,12 @@ pub struct ArrayDecoder {
 
 impl ArrayDecoder {
     /// A decoder that takes values of so many bytes.
-    pub fn new(string_bytes_max: usize) -> ArrayDecoder {
+    pub(crate) fn new(string_bytes_max: usize) -> ArrayDecoder {
         ArrayDecoder { reader: ArrayReader::new(string_bytes_max), unread: Vec::new() }
     }
 
     /// Passes the items that these bytes complete to `sink`. The first bytes begin with the type.
-    pub fn feed<E: From<RdbError>>(
+    pub(crate) fn feed<E: From<RdbError>>(
         &mut self,
         bytes: &[u8],
         sink: &mut dyn FnMut(ArrayItem<'_>) -> Result<(), E>,
@@ -69,15 +78,10 @@ impl ArrayDecoder {
         self.unread.drain(..self.unread.len() - rest.len());
         Ok(())
     }
-
-    /// Whether the last element has been decoded.
-    pub fn is_complete(&self) -> bool {
-        self.reader.is_complete()
-    }
 }
 
 /// Turns the items of an array into the commands that create it.
-pub struct ArrayCommands {
+struct ArrayCommands {
     key: Key,
     builder: CommandBuilder,
     cursor: u64,
@@ -85,13 +89,12 @@ pub struct ArrayCommands {
 
 impl ArrayCommands {
     /// The first command is a DEL, which removes any existing value.
-    pub fn new(key: &Key, directory: &Path) -> anyhow::Result<ArrayCommands> {
-        let builder = CommandBuilder::new(key, Kind::Module, directory, STRING_BYTES_MAX)?;
-        Ok(ArrayCommands { key: key.clone(), builder, cursor: 0 })
+    fn new(key: &Key, directory: &Path) -> ArrayCommands {
+        ArrayCommands { key: key.clone(), builder: CommandBuilder::new(key, directory, STRING_BYTES_MAX), cursor: 0 }
     }
 
     /// Adds an item.
-    pub fn add(&mut self, item: ArrayItem<'_>, sink: &mut CommandSink<'_>) -> anyhow::Result<()> {
+    fn add(&mut self, item: ArrayItem<'_>, sink: &mut CommandSink<'_>) -> anyhow::Result<()> {
         match item {
             ArrayItem::Cursor(cursor) => self.cursor = cursor,
             ArrayItem::Element(index, value) => {
@@ -102,7 +105,7 @@ impl ArrayCommands {
     }
 
     /// Passes the remaining commands to `sink`. The cursor comes last, since ARSEEK needs the key.
-    pub fn finish(self, sink: &mut CommandSink<'_>) -> anyhow::Result<()> {
+    fn finish(self, sink: &mut CommandSink<'_>) -> anyhow::Result<()> {
         self.builder.finish(None, sink)?;
         if self.cursor == 0 {
             Ok(())
@@ -112,16 +115,36 @@ impl ArrayCommands {
     }
 }
 
-/// Answers the reads of a [`PageReader`] from a backup.
-struct Backup<'a, 'v>(&'a BackedUpValue<'v>);
-
-impl PageSource for Backup<'_, '_> {
-    fn call(&mut self, command: &Command) -> anyhow::Result<Reply> {
-        self.0.past.call(command.database, &command.args)
+/// Converts an encoded array: a small one to a payload, and a large one to commands while it is read.
+pub(crate) fn convert(
+    to: &ValueConverter<'_>,
+    value: &mut EncodedValue<'_, '_>,
+    sink: &mut CommandSink<'_>,
+) -> anyhow::Result<ValueForm> {
+    // The values may be compressed, so only a decoder can tell their size.
+    let (mut measured, mut measured_len, mut bytes) = (ArrayDecoder::new(to.string_bytes_max), 0, 0);
+    let (mut large, mut has_more) = (None, true);
+    while has_more {
+        has_more = value.advance()?;
+        let kept = value.reader.value_bytes();
+        if large.is_none() {
+            measured.feed(&kept[std::mem::replace(&mut measured_len, kept.len())..], &mut |item| {
+                if let ArrayItem::Element(_, value) = item {
+                    bytes += value.len() + ELEMENT_OVERHEAD_BYTES;
+                }
+                anyhow::Ok(())
+            })?;
+            if bytes.max(kept.len()) >= to.large_bytes {
+                large = Some((ArrayDecoder::new(to.string_bytes_max), ArrayCommands::new(to.key, to.directory)));
+            }
+        }
+        if let Some((decoder, commands)) = &mut large {
+            decoder.feed(&std::mem::take(kept), &mut |item| commands.add(item, sink))?;
+        }
     }
-
-    fn call_unchecked(&mut self, command: &Command) -> anyhow::Result<Reply> {
-        Ok(self.call(command).unwrap_or_else(|error| Reply::error(error.to_string())))
+    match large {
+        Some((_, commands)) => commands.finish(sink).map(|()| ValueForm::Pieces),
+        None => Ok(value.take_payload()),
     }
 }
 
@@ -132,16 +155,27 @@ fn digest_pages(pages: &mut PageReader<'_>, key: &Key, digest: &mut Digest) -> a
     })
 }
 
-fn copy_pages(
-    pages: &mut PageReader<'_>,
-    key: &Key,
-    to: &Key,
-    directory: &Path,
-    sink: &mut CommandSink<'_>,
-) -> anyhow::Result<()> {
-    let mut commands = ArrayCommands::new(to, directory)?;
-    read_items(pages, key, &mut |item| commands.add(item, sink))?;
-    commands.finish(sink)
+fn copy_pages(pages: &mut PageReader<'_>, key: &Key, to: CopyDestination<'_, '_>) -> anyhow::Result<()> {
+    let mut commands = ArrayCommands::new(to.key, to.directory);
+    read_items(pages, key, &mut |item| commands.add(item, to.sink))?;
+    commands.finish(to.sink)
+}
+
+fn first_items(array: &ListedValue<'_>, limit: usize) -> anyhow::Result<Vec<Item>> {
+    let page = array.past.call(array.key.database, &scan_command(array.key, 0, limit).args)?;
+    let item =
+        |row| parse_row(row).map(|(index, value)| -> Item { (index.to_string().into(), Content::Element(value)) });
+    parse_array(&page)?.iter().map(item).collect()
+}
+
+fn scan_command(key: &Key, from: u64, count: usize) -> Command {
+    let [from, to] = [from, INDEX_MAX].map(|number| number.to_string());
+    key.build_command("ARSCAN", &[from.as_bytes(), to.as_bytes(), b"LIMIT", &count_argument(count)])
+}
+
+fn parse_row(row: &Reply) -> anyhow::Result<(u64, Bytes)> {
+    let [index, value] = parse_array(row)? else { return Err(unexpected_reply_error(row)) };
+    Ok((parse_index(index)?, parse_string(value)?))
 }
 
 /// An index beyond 63 bits is a big number, or in RESP2 a string.
@@ -163,15 +197,11 @@ fn read_items(
     sink(ArrayItem::Cursor(if cursor == Reply::Null { u64::MAX } else { parse_index(&cursor)? }))?;
     let mut from = 0;
     while from <= INDEX_MAX {
-        let page = pages.read_page(|count| {
-            let [from, to, count] = [from, INDEX_MAX, count as u64].map(|number| number.to_string());
-            key.build_command("ARSCAN", &[from.as_bytes(), to.as_bytes(), b"LIMIT", count.as_bytes()])
-        })?;
+        let page = pages.read_page(|count| scan_command(key, from, count))?;
         from = u64::MAX;
-        for element in parse_array(&page)? {
-            let [index, value] = parse_array(element)? else { return Err(unexpected_reply_error(element)) };
-            let index = parse_index(index)?;
-            sink(ArrayItem::Element(index, &parse_string(value)?))?;
+        for row in parse_array(&page)? {
+            let (index, value) = parse_row(row)?;
+            sink(ArrayItem::Element(index, &value))?;
             from = index.saturating_add(1);
         }
     }

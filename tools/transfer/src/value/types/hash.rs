@@ -1,24 +1,28 @@
 //! Transfers Redis hashes. For a large hash, HSCAN reads the fields, and HPEXPIRETIME reads their expiry times.
 
-use bytes::Bytes;
-use dstore_rdb::{Element, Kind};
+use dstore_rdb::Element;
 use dstore_resp::Reply;
-use dstore_resp_client::reply::{parse_array, parse_integer};
+use dstore_resp_client::reply::{parse_array, parse_integer, parse_optional_string};
 
-use super::ValueTypeTransferOps;
-use crate::command::{Command, Key};
+use super::{Pages, ValueType, WHOLE};
+use crate::command::Key;
+use crate::differences::Content;
+use crate::listing::{ItemListing, ListedValue, Listing, changed_members};
+use crate::member_expiry::field_expiry_command;
+use crate::merge::emit_members;
 use crate::old_value::ElementSink;
 use crate::pages::PageReader;
 
-pub(super) const TRANSFER_OPS: ValueTypeTransferOps = ValueTypeTransferOps {
-    module: None,
-    has_pages: true,
-    digest_pages: |pages, _, digest| pages.digest_elements(read_elements, digest),
-    copy_pages: |pages, _, to| pages.copy_elements(read_elements, Kind::Hash, to),
-    digest_old: |value, digest| value.digest_elements(digest),
-    small_bytes_max: None,
-    payload: |value| value.run_read_command("DUMP", &[]),
-    pieces: |value, to, directory, sink| value.emit_collection_commands(Kind::Hash, to, directory, sink),
+pub(super) const TYPE: ValueType = ValueType {
+    has_expiring_members: true,
+    pages: Pages::Elements(read_elements),
+    is_collection: true,
+    merge: Some(emit_members),
+    listing: Listing::Items(ItemListing {
+        changed: Some(|values, names| changed_members(values, names, find_field)),
+        ..ItemListing::of_collection("HLEN")
+    }),
+    ..WHOLE
 };
 
 fn read_elements(pages: &mut PageReader<'_>, key: &Key, sink: &mut ElementSink<'_>) -> anyhow::Result<()> {
@@ -35,9 +39,9 @@ fn read_elements(pages: &mut PageReader<'_>, key: &Key, sink: &mut ElementSink<'
     Ok(())
 }
 
-/// Builds the HPEXPIRETIME command that reads the expiry times of the fields in `pairs`, one page of an HSCAN reply.
-pub fn field_expiry_command(key: &Key, pairs: &[Bytes]) -> Command {
-    let mut command = key.build_command("HPEXPIRETIME", &[b"FIELDS", (pairs.len() / 2).to_string().as_bytes()]);
-    command.args.extend(pairs.iter().step_by(2).cloned());
-    command
+fn find_field(hash: &ListedValue<'_>, name: &[u8]) -> anyhow::Result<Option<Content>> {
+    let Some(value) = parse_optional_string(&hash.call("HGET", &[name])?)? else { return Ok(None) };
+    let deadlines = hash.call("HPEXPIRETIME", &[b"FIELDS", b"1", name])?;
+    let deadline_ms = parse_array(&deadlines)?.first().map(parse_integer).transpose()?;
+    Ok(Some(Content::Field { value, deadline_ms: deadline_ms.and_then(|ms| ms.try_into().ok()) }))
 }

@@ -1,26 +1,39 @@
 //! JSON documents, which are compared and written as their text.
 
+mod pieces;
+
 use dstore_json::{Unlimited, Value, text_of_cbor};
 use dstore_rdb::{json_cbor, json_text, may_be_json};
 use dstore_resp_client::Unusable;
 use dstore_resp_client::reply::parse_string;
 
-use super::ValueTypeTransferOps;
+use super::{Availability, Pages, ValueType, WHOLE};
 use crate::command::Key;
+use crate::differences::Differences;
 use crate::digest::Digest;
+use crate::listing::Listing;
 use crate::module_value::{ModuleDecodeResult, ModuleDecoder, ModuleValue};
 use crate::pages::PageReader;
 use crate::pieces::CommandSink;
+use crate::rdb_format::RdbFormat;
+use crate::target::PROBE_KEY;
 
-pub(super) const TRANSFER_OPS: ValueTypeTransferOps = ValueTypeTransferOps {
+pub(super) const TYPE: ValueType = ValueType {
     module: Some(ModuleDecoder { matches_prefix: may_be_json, read: decode_document }),
-    has_pages: true,
-    digest_pages: |pages, key, digest| read_document(pages, key).map(|document| document.digest(digest)),
-    copy_pages: |pages, key, to| read_document(pages, key)?.pieces(to.key, to.sink),
-    digest_old: |value, digest| value.digest_module_value(digest),
-    small_bytes_max: None,
-    payload: |value| value.run_read_command("DUMP", &[]),
-    pieces: |value, to, _, sink| value.emit_module_value_commands(to, sink),
+    pages: Pages::Own {
+        digest: |pages, key, digest| read_document(pages, key).map(|document| document.digest(digest)),
+        copy: |pages, key, to| read_document(pages, key)?.pieces(to.key, to.sink),
+    },
+    listing: Listing::Text { read: "JSON.GET", compare: Differences::documents, stored_from: 1 },
+    availability: Some(Availability {
+        plural: "JSON documents",
+        probe: &["JSON.TYPE", PROBE_KEY],
+        format: RdbFormat::Common,
+        needs_search: false,
+        left_out: "they hold JSON documents",
+        loaded_by: Some("JSON documents: only a server with a JSON module loads the file"),
+    }),
+    ..WHOLE
 };
 
 /// The text of a JSON document.
@@ -32,7 +45,7 @@ impl ModuleValue for Document {
     }
 
     fn pieces(&self, to: &Key, sink: &mut CommandSink<'_>) -> anyhow::Result<()> {
-        sink(to.build_command("JSON.SET", &[b"$", &self.0]))
+        pieces::emit_json_commands(to, "$", &self.0, sink)
     }
 }
 

@@ -1,22 +1,22 @@
 //! Lists. A large one is read with LRANGE.
 
-use dstore_rdb::{Element, Kind};
+use dstore_rdb::Element;
 use dstore_resp_client::reply::parse_strings;
 
-use super::ValueTypeTransferOps;
+use super::{Pages, ValueType, WHOLE};
 use crate::command::Key;
+use crate::differences::Differences;
+use crate::listing::{ItemListing, Listing};
 use crate::old_value::ElementSink;
 use crate::pages::{PageReader, index_range_command};
 
-pub(super) const TRANSFER_OPS: ValueTypeTransferOps = ValueTypeTransferOps {
-    module: None,
-    has_pages: true,
-    digest_pages: |pages, _, digest| pages.digest_elements(read_elements, digest),
-    copy_pages: |pages, _, to| pages.copy_elements(read_elements, Kind::List, to),
-    digest_old: |value, digest| value.digest_elements(digest),
-    small_bytes_max: None,
-    payload: |value| value.run_read_command("DUMP", &[]),
-    pieces: |value, to, directory, sink| value.emit_collection_commands(Kind::List, to, directory, sink),
+/// A list is not merged: its elements have no identity, and only the application knows at which end the older ones belong.
+pub(super) const TYPE: ValueType = ValueType {
+    has_independent_pieces: true,
+    pages: Pages::Elements(read_elements),
+    is_collection: true,
+    listing: Listing::Items(ItemListing { compare: Differences::lists, ..ItemListing::of_collection("LLEN") }),
+    ..WHOLE
 };
 
 fn read_elements(pages: &mut PageReader<'_>, key: &Key, sink: &mut ElementSink<'_>) -> anyhow::Result<()> {

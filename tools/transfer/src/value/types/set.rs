@@ -1,21 +1,25 @@
 //! Sets. A large one is read with SSCAN.
 
-use dstore_rdb::{Element, Kind};
+use dstore_rdb::Element;
+use dstore_resp::Reply;
 
-use super::ValueTypeTransferOps;
+use super::{Pages, ValueType, WHOLE};
 use crate::command::Key;
+use crate::differences::Content;
+use crate::listing::{ItemListing, ListedValue, Listing, changed_members};
+use crate::merge::emit_members;
 use crate::old_value::ElementSink;
 use crate::pages::PageReader;
 
-pub(super) const TRANSFER_OPS: ValueTypeTransferOps = ValueTypeTransferOps {
-    module: None,
-    has_pages: true,
-    digest_pages: |pages, _, digest| pages.digest_elements(read_elements, digest),
-    copy_pages: |pages, _, to| pages.copy_elements(read_elements, Kind::Set, to),
-    digest_old: |value, digest| value.digest_elements(digest),
-    small_bytes_max: None,
-    payload: |value| value.run_read_command("DUMP", &[]),
-    pieces: |value, to, directory, sink| value.emit_collection_commands(Kind::Set, to, directory, sink),
+pub(super) const TYPE: ValueType = ValueType {
+    pages: Pages::Elements(read_elements),
+    is_collection: true,
+    merge: Some(emit_members),
+    listing: Listing::Items(ItemListing {
+        changed: Some(|values, names| changed_members(values, names, find_member)),
+        ..ItemListing::of_collection("SCARD")
+    }),
+    ..WHOLE
 };
 
 fn read_elements(pages: &mut PageReader<'_>, _: &Key, sink: &mut ElementSink<'_>) -> anyhow::Result<()> {
@@ -23,4 +27,8 @@ fn read_elements(pages: &mut PageReader<'_>, _: &Key, sink: &mut ElementSink<'_>
         members.iter().try_for_each(|member| sink(Element::Member(member[..].into())))?;
     }
     Ok(())
+}
+
+fn find_member(set: &ListedValue<'_>, name: &[u8]) -> anyhow::Result<Option<Content>> {
+    Ok((set.call("SISMEMBER", &[name])? == Reply::Integer(1)).then_some(Content::Nothing))
 }

@@ -1,57 +1,82 @@
 //! Sketches. They are read with DUMP and written with RESTORE. Only Bloom and cuckoo filters can be too large for that, and they move in the
 //! chunks of SCANDUMP and LOADCHUNK.
 
-use anyhow::bail;
 use dstore_rdb::{FilterHeader, FilterValue, ModuleName, SketchValue, TDigestValue};
-use dstore_resp::Reply;
-use dstore_resp_client::Unusable;
 use dstore_resp_client::reply::{parse_array, parse_integer, parse_string, unexpected_reply_error};
 
-use super::ValueTypeTransferOps;
-use crate::command::{Command, Key};
+use super::{Availability, Pages, ValueType, WHOLE};
+use crate::command::Key;
 use crate::digest::Digest;
 use crate::module_value::{ModuleDecodeResult, ModuleDecoder, ModuleValue};
 use crate::old_value::BackedUpValue;
-use crate::pages::PageReader;
+use crate::pages::{CopyDestination, PageReader};
 use crate::pieces::CommandSink;
+use crate::rdb_format::RdbFormat;
+use crate::target::PROBE_KEY;
 
 /// A filter is digested in blocks of this size. It divides the size of chunks, so their size does not change the digest.
 const DIGESTED_BLOCK_BYTES: usize = 4 << 10;
 
-/// For count-min sketches, top-k and t-digests. Its decoder also reads filters.
-pub(super) const TRANSFER_OPS: ValueTypeTransferOps = ValueTypeTransferOps {
-    module: Some(ModuleDecoder { matches_prefix: |start| SketchValue::name_of(start).is_some(), read: decode }),
-    has_pages: false,
-    digest_pages: |_, _, digest| {
-        digest.set_unreadable();
-        Ok(())
+pub(super) const COUNT_MIN: ValueType = sketch("count-min sketches");
+pub(super) const TOP_K: ValueType = sketch("top-k sketches");
+pub(super) const T_DIGEST: ValueType = sketch("t-digests");
+
+pub(super) const BLOOM: ValueType = ValueType {
+    settings: &[
+        ("bf", "bf-error-rate", "ERROR_RATE"),
+        ("bf", "bf-initial-size", "INITIAL_SIZE"),
+        ("bf", "bf-expansion-factor", ""),
+    ],
+    pages: Pages::Own {
+        digest: |pages, key, digest| ChunkCommands::BLOOM.digest(pages, key, digest),
+        copy: |pages, key, to| ChunkCommands::BLOOM.copy(pages, key, to),
     },
-    copy_pages: |_, _, _| bail!(Unusable::new("the sketch is too large for DUMP")),
-    digest_old: |value, digest| value.digest_module_value(digest),
-    small_bytes_max: None,
-    payload: |value| value.run_read_command("DUMP", &[]),
-    pieces: |value, to, _, sink| value.emit_module_value_commands(to, sink),
+    ..sketch("Bloom filters")
 };
 
-/// The operations for a filter with these commands.
-macro_rules! filter_ops {
-    ($commands:expr) => {
-        ValueTypeTransferOps {
-            has_pages: true,
-            digest_pages: |pages, key, digest| $commands.digest(&mut reader_of_cluster(pages), key, digest),
-            copy_pages: |pages, key, to| $commands.copy(&mut reader_of_cluster(pages), key, to.key, to.sink),
-            digest_old: |value, digest| $commands.digest(&mut reader_of_backup(value), value.key, digest),
-            pieces: |value, to, _, sink| $commands.copy(&mut reader_of_backup(value), value.key, to, sink),
-            ..TRANSFER_OPS
-        }
-    };
+pub(super) const CUCKOO: ValueType = ValueType {
+    settings: &[
+        ("bf", "cf-initial-size", ""),
+        ("bf", "cf-bucket-size", ""),
+        ("bf", "cf-max-iterations", ""),
+        ("bf", "cf-expansion-factor", ""),
+        ("bf", "cf-max-expansions", "CF_MAX_EXPANSIONS"),
+    ],
+    pages: Pages::Own {
+        digest: |pages, key, digest| ChunkCommands::CUCKOO.digest(pages, key, digest),
+        copy: |pages, key, to| ChunkCommands::CUCKOO.copy(pages, key, to),
+    },
+    ..sketch("cuckoo filters")
+};
+
+const fn sketch(plural: &'static str) -> ValueType {
+    ValueType {
+        module: Some(ModuleDecoder { matches_prefix: |start| SketchValue::name_of(start).is_some(), read: decode }),
+        pages: Pages::None("the sketch is too large for DUMP"),
+        payload_bytes,
+        availability: Some(Availability {
+            plural,
+            // One module has all sketches. Valkey's module lacks this command, and its Bloom filters have another encoding.
+            probe: &["CF.EXISTS", PROBE_KEY, "item"],
+            format: RdbFormat::Redis74,
+            needs_search: false,
+            left_out: "they hold Bloom filters or other sketches (--for redis)",
+            loaded_by: Some(
+                "Bloom filters or other sketches: only Redis 8, or a Redis with RedisBloom, loads the file",
+            ),
+        }),
+        ..WHOLE
+    }
 }
 
-pub(super) const BLOOM_TRANSFER_OPS: ValueTypeTransferOps = filter_ops!(ChunkCommands::BLOOM);
-pub(super) const CUCKOO_TRANSFER_OPS: ValueTypeTransferOps = filter_ops!(ChunkCommands::CUCKOO);
+/// A sketch stores no pages of zeros, but its payload has them.
+fn payload_bytes(value: &BackedUpValue<'_>) -> anyhow::Result<u64> {
+    let usage = value.past.call(value.key.database, &["MEMORY".into(), "USAGE".into(), value.key.name.clone()])?;
+    Ok(value.old.bytes.max(parse_integer(&usage)?.unsigned_abs()))
+}
 
 /// Whether a value that begins with these bytes is a Bloom or cuckoo filter.
-pub fn is_filter(start: &[u8]) -> bool {
+pub(crate) fn is_filter(start: &[u8]) -> bool {
     SketchValue::name_of(start).is_some_and(ModuleName::is_filter)
 }
 
@@ -60,18 +85,8 @@ fn decode(value: &[u8], string_bytes_max: usize) -> ModuleDecodeResult {
     Ok(SketchValue::decode(value, bytes_max).ok().map(|sketch| Box::new(sketch) as _))
 }
 
-/// Runs a read on a cluster or a backup.
-type Reader<'a> = dyn FnMut(&Command) -> anyhow::Result<Reply> + 'a;
 /// Receives a chunk of a filter with its iterator.
 type ChunkSink<'a> = dyn FnMut(i64, &[u8]) -> anyhow::Result<()> + 'a;
-
-fn reader_of_cluster(pages: &mut PageReader<'_>) -> impl FnMut(&Command) -> anyhow::Result<Reply> {
-    |command| pages.run_unpaged_command(command)
-}
-
-fn reader_of_backup(value: &BackedUpValue<'_>) -> impl FnMut(&Command) -> anyhow::Result<Reply> {
-    |command| value.past.call(command.database, &command.args)
-}
 
 /// The commands that read and write the chunks of one type of filter.
 struct ChunkCommands {
@@ -83,10 +98,10 @@ impl ChunkCommands {
     const BLOOM: ChunkCommands = ChunkCommands { scan: "BF.SCANDUMP", load: "BF.LOADCHUNK" };
     const CUCKOO: ChunkCommands = ChunkCommands { scan: "CF.SCANDUMP", load: "CF.LOADCHUNK" };
 
-    fn read_chunks(&self, read: &mut Reader<'_>, key: &Key, sink: &mut ChunkSink<'_>) -> anyhow::Result<()> {
+    fn read_chunks(&self, pages: &mut PageReader<'_>, key: &Key, sink: &mut ChunkSink<'_>) -> anyhow::Result<()> {
         let mut iterator = 0;
         loop {
-            let reply = read(&key.build_command(self.scan, &[iterator.to_string().as_bytes()]))?;
+            let reply = pages.run_unpaged_command(&key.build_command(self.scan, &[iterator.to_string().as_bytes()]))?;
             let [next, chunk] = parse_array(&reply)? else { return Err(unexpected_reply_error(&reply)) };
             iterator = parse_integer(next)?;
             if iterator == 0 {
@@ -96,15 +111,15 @@ impl ChunkCommands {
         }
     }
 
-    fn digest(&self, read: &mut Reader<'_>, key: &Key, digest: &mut Digest) -> anyhow::Result<()> {
-        self.read_chunks(read, key, &mut |iterator, chunk| {
+    fn digest(&self, pages: &mut PageReader<'_>, key: &Key, digest: &mut Digest) -> anyhow::Result<()> {
+        self.read_chunks(pages, key, &mut |iterator, chunk| {
             digest_chunk(iterator, chunk, digest);
             Ok(())
         })
     }
 
-    fn copy(&self, read: &mut Reader<'_>, key: &Key, to: &Key, sink: &mut CommandSink<'_>) -> anyhow::Result<()> {
-        self.read_chunks(read, key, &mut |iterator, chunk| self.load_chunk(iterator, chunk, to, sink))
+    fn copy(&self, pages: &mut PageReader<'_>, key: &Key, to: CopyDestination<'_, '_>) -> anyhow::Result<()> {
+        self.read_chunks(pages, key, &mut |iterator, chunk| self.load_chunk(iterator, chunk, to.key, to.sink))
     }
 
     /// A new filter holds zeros, so a chunk of zeros needs no command.

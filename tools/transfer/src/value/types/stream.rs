@@ -1,18 +1,22 @@
 //! Streams. A large one is read with XRANGE, and its groups with XINFO and XPENDING.
 
+mod merge;
+
 use std::collections::BTreeMap;
 
 use anyhow::Context;
 use bytes::Bytes;
-use dstore_rdb::{Element, Kind, StreamExtras, StreamId, StreamNodeBuf, StreamPart};
+use dstore_rdb::{Element, StreamExtras, StreamId, StreamNodeBuf, StreamPart};
 use dstore_resp::Reply;
 use dstore_resp_client::reply::{
-    find_named_field, parse_array, parse_integer, parse_number, parse_string, parse_strings,
+    find_named_field, parse_array, parse_integer, parse_number, parse_string, parse_strings, unexpected_reply_error,
 };
 
-use super::ValueTypeTransferOps;
+use super::{Pages, ValueType, WHOLE};
 use crate::command::{Command, Key};
+use crate::differences::{Content, Item};
 use crate::digest::Digest;
+use crate::listing::{ItemListing, ListedValue, Listing, count_argument};
 use crate::old_value::{ElementSink, STRING_BYTES_MAX};
 use crate::pages::{CopyDestination, PageReader};
 use crate::pieces::CommandBuilder;
@@ -21,15 +25,20 @@ use crate::pieces::CommandBuilder;
 const DEFAULT_IDMP_DURATION_S: u64 = 100;
 const DEFAULT_IDMP_MESSAGES_MAX: u64 = 100;
 
-pub(super) const TRANSFER_OPS: ValueTypeTransferOps = ValueTypeTransferOps {
-    module: None,
-    has_pages: true,
-    digest_pages,
-    copy_pages,
-    digest_old: |value, digest| value.digest_elements(digest),
-    small_bytes_max: None,
-    payload: |value| value.run_read_command("DUMP", &[]),
-    pieces: |value, to, directory, sink| value.emit_collection_commands(Kind::Stream, to, directory, sink),
+pub(super) const TYPE: ValueType = ValueType {
+    has_groups: true,
+    outlives_its_elements: true,
+    merge_begins_with_check: true,
+    pages: Pages::Own { digest: digest_pages, copy: copy_pages },
+    is_collection: true,
+    merge: Some(merge::emit_stream),
+    listing: Listing::Items(ItemListing {
+        first: |stream, limit| list_entries(stream, "XRANGE", [b"-", b"+"], limit),
+        changed: Some(|values, _| changed_entries(values)),
+        groups: list_groups,
+        ..ItemListing::of_collection("XLEN")
+    }),
+    ..WHOLE
 };
 
 /// Reads a stream from the cluster page by page, and adds it to the digest. Zeros stand in for the stream metadata that the digest ignores.
@@ -85,7 +94,7 @@ fn digest_pages(pages: &mut PageReader<'_>, key: &Key, digest: &mut Digest) -> a
 
 /// Makes the commands that create a stream. They need Redis 8.8 only if the stream has used XNACK or idempotent XADD.
 fn copy_pages(pages: &mut PageReader<'_>, key: &Key, to: CopyDestination<'_, '_>) -> anyhow::Result<()> {
-    let mut pieces = CommandBuilder::new(to.key, Kind::Stream, to.directory, STRING_BYTES_MAX)?;
+    let mut pieces = CommandBuilder::new(to.key, to.directory, STRING_BYTES_MAX);
     let extras = read_elements(pages, key, &mut |element| pieces.add(element, to.sink))?;
     let unused = StreamExtras {
         duration_s: DEFAULT_IDMP_DURATION_S,
@@ -131,7 +140,7 @@ fn read_elements(pages: &mut PageReader<'_>, key: &Key, sink: &mut ElementSink<'
     let number = |name, default| {
         find_named_field(&about, name).map_or(Ok(default), |reply| parse_integer(reply).map(i64::cast_unsigned))
     };
-    pages.losses.has_idempotent_ids = number("iids-tracked", 0)? > 0;
+    pages.loss = (number("iids-tracked", 0)? > 0).then_some("only DUMP shows the ids of its idempotent XADDs");
     Ok(StreamExtras {
         released,
         duration_s: number("idmp-duration", DEFAULT_IDMP_DURATION_S)?,
@@ -228,4 +237,42 @@ fn parse_stream_id(reply: &Reply) -> anyhow::Result<StreamId> {
     let text = parse_string(reply)?;
     let (ms, seq) = str::from_utf8(&text)?.split_once('-').context("an id of a stream is invalid")?;
     Ok(StreamId { ms: ms.parse()?, seq: seq.parse()? })
+}
+
+/// Up to `limit` entries, as XRANGE or XREVRANGE returns them between two bounds.
+fn list_entries(
+    stream: &ListedValue<'_>,
+    command: &str,
+    [from, to]: [&[u8]; 2],
+    limit: usize,
+) -> anyhow::Result<Vec<Item>> {
+    let entry = |entry: &Reply| {
+        let [id, fields] = parse_array(entry)? else { return Err(unexpected_reply_error(entry)) };
+        Ok((parse_string(id)?, Content::Entry(parse_strings(fields)?)))
+    };
+    parse_array(&stream.call(command, &[from, to, b"COUNT", &count_argument(limit)])?)?.iter().map(entry).collect()
+}
+
+/// The entries that are trimmed from the start, and those that are added at the end.
+fn changed_entries([old, new]: [&ListedValue<'_>; 2]) -> anyhow::Result<[Vec<Item>; 2]> {
+    let beyond = |end: Vec<Item>, all: &str| end.first().map_or(all.into(), |(id, _)| [b"(", &id[..]].concat());
+    let after_last = beyond(list_entries(old, "XREVRANGE", [b"+", b"-"], 1)?, "-");
+    let before_first = beyond(list_entries(new, "XRANGE", [b"-", b"+"], 1)?, "+");
+    Ok([
+        list_entries(old, "XRANGE", [b"-", &before_first], usize::MAX)?,
+        list_entries(new, "XRANGE", [&after_last, b"+"], usize::MAX)?,
+    ])
+}
+
+fn list_groups(stream: &ListedValue<'_>) -> anyhow::Result<Vec<Item>> {
+    let group = |group: &Reply| {
+        let content = Content::Group {
+            last_id: parse_string(find_named_field(group, "last-delivered-id")?)?,
+            consumers: parse_integer(find_named_field(group, "consumers")?)?,
+            pending: parse_integer(find_named_field(group, "pending")?)?,
+        };
+        Ok((parse_string(find_named_field(group, "name")?)?, content))
+    };
+    let groups = stream.past.call(stream.key.database, &["XINFO".into(), "GROUPS".into(), stream.key.name.clone()])?;
+    parse_array(&groups)?.iter().map(group).collect()
 }

@@ -1,33 +1,31 @@
 //! Autocomplete suggestion dictionaries. They are read with DUMP, and a large dictionary is written with FT.SUGADD.
 
-use anyhow::bail;
 use dstore_rdb::{ModuleName, ModuleParts, RdbError};
-use dstore_resp_client::Unusable;
 
-use super::ValueTypeTransferOps;
+use super::{Availability, Pages, ValueType, WHOLE};
 use crate::command::{Command, Key};
 use crate::digest::Digest;
-use crate::module_value::{ModuleDecodeResult, ModuleDecoder, ModuleValue};
+use crate::module_value::{ModuleDecodeResult, ModuleDecoder, ModuleValue, RDB_TYPE_MODULE};
 use crate::pieces::CommandSink;
+use crate::rdb_format::RdbFormat;
+use crate::target::PROBE_KEY;
 
-const RDB_TYPE_MODULE: u8 = 7;
-
-pub(super) const TRANSFER_OPS: ValueTypeTransferOps = ValueTypeTransferOps {
+pub(super) const TYPE: ValueType = ValueType {
+    has_independent_pieces: true,
     module: Some(ModuleDecoder {
         matches_prefix: |start| open_suggestions_module_value(start, 0).is_some(),
         read: decode_suggestions_value,
     }),
-    has_pages: false,
-    // Only DUMP can read all suggestions. Mark the dictionary as unreadable, so that it compares as different, not as missing.
-    digest_pages: |_, _, digest| {
-        digest.set_unreadable();
-        Ok(())
-    },
-    copy_pages: |_, _, _| bail!(Unusable::new("its suggestions are too many for DUMP")),
-    digest_old: |value, digest| value.digest_module_value(digest),
-    small_bytes_max: None,
-    payload: |value| value.run_read_command("DUMP", &[]),
-    pieces: |value, to, _, sink| value.emit_module_value_commands(to, sink),
+    pages: Pages::None("its suggestions are too many for DUMP"),
+    availability: Some(Availability {
+        plural: "suggestions",
+        probe: &["FT.SUGLEN", PROBE_KEY],
+        format: RdbFormat::Redis74,
+        needs_search: true,
+        left_out: "they hold suggestions",
+        loaded_by: None,
+    }),
+    ..WHOLE
 };
 
 #[derive(Hash)]

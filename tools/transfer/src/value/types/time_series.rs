@@ -1,15 +1,18 @@
 //! Time series. A small one moves with DUMP and RESTORE. A large one is read with KV.TSDUMP and written with KV.TSRESTORE, which only DSTORE has.
 
-use dstore_rdb::{Sample, TimeSeriesValue};
-use dstore_resp::Reply;
-use dstore_resp_client::reply::{parse_integer, parse_string};
+use anyhow::Context as _;
+use dstore_rdb::{Aggregator, ElementId, Sample, TimeSeriesValue};
+use dstore_resp_client::reply::{find_named_field, parse_array, parse_integer, parse_optional_string};
 
-use super::ValueTypeTransferOps;
-use crate::command::{Command, Key};
+use super::{Availability, Pages, ValueType, WHOLE};
+use crate::command::Key;
 use crate::digest::Digest;
+use crate::merge::Merge;
 use crate::module_value::{ModuleDecodeResult, ModuleDecoder, ModuleValue};
-use crate::old_value::{BackedUpValue, BackupReader};
+use crate::old_value::{BackedUpValue, BackupPages, BackupReader};
+use crate::pages::{CopyDestination, PageReader, PageSource};
 use crate::pieces::CommandSink;
+use crate::rdb_format::RdbFormat;
 
 /// The size of the chunks in one payload.
 const PIECE_BYTES: usize = 256 << 10;
@@ -18,59 +21,68 @@ pub(crate) const SERIES_BYTES_MAX: usize = 4 << 30;
 /// Samples are digested in blocks of this many. It divides [`TimeSeriesValue::PART_SAMPLES`], so parts do not change the digest.
 const DIGESTED_SAMPLES: usize = 1 << 10;
 
-pub(super) const TRANSFER_OPS: ValueTypeTransferOps = ValueTypeTransferOps {
+pub(crate) const LEFT_OUT: &str = "they hold time series (--for redis)";
+
+pub(super) const TYPE: ValueType = ValueType {
+    has_links: true,
+    outlives_its_elements: true,
+    element_noun: "samples",
+    settings: &[
+        ("timeseries", "ts-retention-policy", "RETENTION_POLICY"),
+        ("timeseries", "ts-duplicate-policy", "DUPLICATE_POLICY"),
+        ("timeseries", "ts-ignore-max-time-diff", "IGNORE_MAX_TIME_DIFF"),
+        ("timeseries", "ts-ignore-max-val-diff", "IGNORE_MAX_VAL_DIFF"),
+        ("timeseries", "ts-compaction-policy", "COMPACTION_POLICY"),
+        ("timeseries", "ts-chunk-size-bytes", "CHUNK_SIZE_BYTES"),
+        ("timeseries", "ts-encoding", "ENCODING"),
+    ],
     module: Some(ModuleDecoder { matches_prefix: TimeSeriesValue::is_value, read: decode }),
-    has_pages: true,
-    digest_pages: |pages, key, digest| digest_parts(|command| pages.run_unpaged_command(command), key, digest),
-    copy_pages: |pages, key, to| copy_parts(|command| pages.run_unpaged_command(command), key, to.key, to.sink),
-    digest_old: |value, digest| digest_parts(reader_of_backup(value.past), value.key, digest),
-    small_bytes_max: None,
-    payload: |value| value.run_read_command("DUMP", &[]),
-    pieces: |value, to, _, sink| copy_parts(reader_of_backup(value.past), value.key, to, sink),
+    pages: Pages::Own { digest: digest_pages, copy: copy_pages },
+    payload_bytes,
+    merge: Some(emit_merge),
+    availability: Some(Availability {
+        plural: "time series",
+        probe: &["TS.QUERYINDEX", "dstore=probe"],
+        format: RdbFormat::Redis74,
+        needs_search: false,
+        left_out: LEFT_OUT,
+        loaded_by: Some("time series: only Redis 8, or a Redis with RedisTimeSeries, loads the file"),
+    }),
+    ..WHOLE
 };
 
-/// Runs reads on a backup.
-pub fn reader_of_backup(past: &dyn BackupReader) -> impl FnMut(&Command) -> anyhow::Result<Reply> {
-    |command| past.call(command.database, &command.args)
+/// An uncompressed series has 16 bytes in its payload for a sample that may be stored in two bits.
+fn payload_bytes(value: &BackedUpValue<'_>) -> anyhow::Result<u64> {
+    let info = value.past.call(value.key.database, &value.key.build_command("TS.INFO", &[]).args)?;
+    Ok(parse_integer(find_named_field(&info, "memoryUsage")?)?.unsigned_abs())
 }
 
-/// About the size of an old series' payload. An uncompressed one has 16 bytes there for a sample that may be stored in two bits.
-pub(crate) fn payload_bytes(value: &BackedUpValue<'_>) -> Option<u64> {
-    let Reply::Map(fields) = reader_of_backup(value.past)(&value.key.build_command("TS.INFO", &[])).ok()? else {
-        return None;
-    };
-    let (_, bytes) = fields.iter().find(|(name, _)| *name == Reply::Simple("memoryUsage"))?;
-    parse_integer(bytes).ok().map(i64::unsigned_abs)
-}
-
-/// Reads a series in parts, with a function that runs a command on a cluster or a backup.
-pub struct SeriesReader<'a, R> {
-    read: R,
+/// Reads a series in parts, from a cluster or a backup.
+pub(crate) struct SeriesReader<'a> {
+    source: &'a mut dyn PageSource,
     key: &'a Key,
     /// The time from which samples are still to be read; none after the last part.
     from_ms: Option<i64>,
 }
 
-impl<'a, R: FnMut(&Command) -> anyhow::Result<Reply>> SeriesReader<'a, R> {
+impl<'a> SeriesReader<'a> {
     /// A reader before the first sample.
-    pub fn new(read: R, key: &'a Key) -> Self {
-        SeriesReader { read, key, from_ms: Some(0) }
+    pub(crate) fn new(source: &'a mut dyn PageSource, key: &'a Key) -> Self {
+        SeriesReader { source, key, from_ms: Some(0) }
     }
 
     fn dump(&mut self, args: &[&[u8]]) -> anyhow::Result<Option<TimeSeriesValue>> {
-        match (self.read)(&self.key.build_command("KV.TSDUMP", args))? {
-            Reply::Null => Ok(None),
-            reply => Ok(Some(TimeSeriesValue::decode(&parse_string(&reply)?, SERIES_BYTES_MAX)?)),
-        }
+        let payload = parse_optional_string(&self.source.call(&self.key.build_command("KV.TSDUMP", args))?)?;
+        Ok(payload.map(|payload| TimeSeriesValue::decode(&payload, SERIES_BYTES_MAX)).transpose()?)
     }
 
     /// The series without its samples. None if the key does not exist.
-    pub fn definition(&mut self) -> anyhow::Result<Option<TimeSeriesValue>> {
+    pub(crate) fn definition(&mut self) -> anyhow::Result<Option<TimeSeriesValue>> {
         self.dump(&[])
     }
 
     /// The next samples, in a series that has nothing else.
-    pub fn next_part(&mut self) -> anyhow::Result<Option<TimeSeriesValue>> {
+    pub(crate) fn next_part(&mut self) -> anyhow::Result<Option<TimeSeriesValue>> {
         let Some(from_ms) = self.from_ms else { return Ok(None) };
         let part = self.dump(&[from_ms.to_string().as_bytes()])?;
         // An empty part may never come while clients keep adding samples.
@@ -80,27 +92,88 @@ impl<'a, R: FnMut(&Command) -> anyhow::Result<Reply>> SeriesReader<'a, R> {
     }
 }
 
-fn copy_parts(
-    read: impl FnMut(&Command) -> anyhow::Result<Reply>,
-    key: &Key,
-    to: &Key,
-    sink: &mut CommandSink<'_>,
-) -> anyhow::Result<()> {
-    let mut reader = SeriesReader::new(read, key);
-    let Some(definition) = reader.definition()? else { return Ok(()) };
-    sink(to.build_command("RESTORE", &[b"0", &definition.dump()]))?;
+/// A backed-up series without its samples.
+pub(crate) struct OldSeries {
+    pub(crate) definition: TimeSeriesValue,
+    /// The time after its last sample, as the argument `end` of KV.TSMERGE and KV.TSBACKFILL.
+    pub(crate) end: Vec<u8>,
+}
+
+impl OldSeries {
+    pub(crate) fn read(past: &dyn BackupReader, key: &Key) -> anyhow::Result<OldSeries> {
+        let last = past.call(key.database, &key.build_command("TS.GET", &[]).args)?;
+        let last_ms = parse_array(&last)?.first().map(parse_integer).transpose()?;
+        let definition =
+            SeriesReader::new(&mut BackupPages(past), key).definition()?.context("the old series is missing")?;
+        Ok(OldSeries { definition, end: last_ms.map_or(0, |ms| ms.saturating_add(1)).to_string().into() })
+    }
+}
+
+/// Emits the commands for a time series. Only one that is new gets the old labels and links: any other has lost them on purpose.
+fn emit_merge(merge: &mut Merge<'_>, sink: &mut CommandSink<'_>) -> anyhow::Result<()> {
+    let (key, old) = (merge.key, OldSeries::read(merge.source, merge.key)?);
+    let mut emit = |part: &TimeSeriesValue| sink(key.build_command("KV.TSMERGE", &[&old.end, &part.dump()]));
+    let mut unlinked = old.definition.without_samples();
+    (unlinked.source, unlinked.rules) = Default::default();
+    if !merge.is_new {
+        unlinked.labels.clear();
+    }
+    emit(&unlinked)?;
+    let mut backup = BackupPages(merge.source);
+    let mut reader = SeriesReader::new(&mut backup, key);
     while let Some(part) = reader.next_part()? {
-        sink(to.build_command("KV.TSRESTORE", &[&part.dump()]))?;
+        let mut part = admit_samples(merge, part)?;
+        part.options.retention_ms = old.definition.options.retention_ms;
+        emit(&part)?;
+    }
+    // The links come last, so that the rules do not aggregate buckets that are still incomplete.
+    let has_links = old.definition.source.is_some() || !old.definition.rules.is_empty();
+    if merge.is_new && has_links { emit(&old.definition) } else { Ok(()) }
+}
+
+/// Those of these old samples that are to come back.
+fn admit_samples(merge: &mut Merge<'_>, part: TimeSeriesValue) -> anyhow::Result<TimeSeriesValue> {
+    if !merge.source.later_changes(merge.key)?.has_removals {
+        return Ok(part);
+    }
+    let mut admitted = TimeSeriesValue::default();
+    for sample in part.samples() {
+        if merge.admit(ElementId::Member(&sample.time_ms.to_be_bytes()))? {
+            admitted.push(sample);
+        }
+    }
+    Ok(admitted)
+}
+
+/// Names what a series has that only Redis 8.6 and later can hold, if anything. RedisTimeSeries 1.12 accepts such a payload, and then
+/// crashes on a rule that it does not know, or turns its aggregates into NaN.
+pub(crate) fn newer_feature(series: &TimeSeriesValue) -> Option<&'static str> {
+    if series.rules.iter().any(|rule| matches!(rule.aggregator, Aggregator::CountNan | Aggregator::CountAll)) {
+        return Some("a rule with countnan or countall");
+    }
+    series.samples().any(|sample| sample.value.is_nan()).then_some("samples that are NaN")
+}
+
+/// The same for a DUMP payload of any type.
+pub(crate) fn newer_series_feature(payload: &[u8]) -> anyhow::Result<Option<&'static str>> {
+    if !TimeSeriesValue::is_value(payload) {
+        return Ok(None);
+    }
+    Ok(newer_feature(&TimeSeriesValue::decode(payload, usize::MAX)?))
+}
+
+fn copy_pages(pages: &mut PageReader<'_>, key: &Key, to: CopyDestination<'_, '_>) -> anyhow::Result<()> {
+    let mut reader = SeriesReader::new(pages.source, key);
+    let Some(definition) = reader.definition()? else { return Ok(()) };
+    (to.sink)(to.key.build_command("RESTORE", &[b"0", &definition.dump()]))?;
+    while let Some(part) = reader.next_part()? {
+        (to.sink)(to.key.build_command("KV.TSRESTORE", &[&part.dump()]))?;
     }
     Ok(())
 }
 
-fn digest_parts(
-    read: impl FnMut(&Command) -> anyhow::Result<Reply>,
-    key: &Key,
-    digest: &mut Digest,
-) -> anyhow::Result<()> {
-    let mut reader = SeriesReader::new(read, key);
+fn digest_pages(pages: &mut PageReader<'_>, key: &Key, digest: &mut Digest) -> anyhow::Result<()> {
+    let mut reader = SeriesReader::new(pages.source, key);
     let Some(definition) = reader.definition()? else { return Ok(()) };
     digest_definition(definition, digest);
     while let Some(part) = reader.next_part()? {

@@ -1,20 +1,20 @@
 //! Transfers vector sets of any size. [`VectorSetDecoder`] decodes a set incrementally, and [`VectorElementBatch`] packs its elements into
 //! small payloads for RESTORE or KV.VRESTORE.
 
-use std::path::Path;
-
 use anyhow::bail;
-use bytes::Bytes;
-use dstore_rdb::{RdbError, VectorSetElement, VectorSetHeader, VectorSetReader, VectorSetWriter};
-use dstore_resp::Reply;
+use dstore_rdb::{ModuleName, RdbError, VectorSetElement, VectorSetHeader, VectorSetReader, VectorSetWriter};
 use dstore_resp_client::Unusable;
+use dstore_resp_client::reply::parse_optional_string;
 
-use super::ValueTypeTransferOps;
+use super::{Availability, Pages, ValueType, WHOLE};
 use crate::command::Key;
 use crate::digest::Digest;
-use crate::old_value::{ALWAYS_ACCEPTED_ARGUMENT_BYTES, BackedUpValue, STRING_BYTES_MAX};
+use crate::encoded::{EncodedValue, ValueConverter, ValueForm, unsupported_module_message};
+use crate::old_value::{ALWAYS_ACCEPTED_ARGUMENT_BYTES, STRING_BYTES_MAX};
 use crate::pages::{CopyDestination, PageReader};
 use crate::pieces::CommandSink;
+use crate::rdb_format::RdbFormat;
+use crate::target::PROBE_KEY;
 
 /// The limits on the vector set elements in one RESTORE or KV.VRESTORE payload. Payloads must be small, because each one is written as a
 /// single Raft log entry.
@@ -29,24 +29,36 @@ const POSTING_OVERHEAD_BYTES: usize = 32;
 /// A vector set whose stored size is at most this fits into one RESTORE payload.
 const SMALL_SET_BYTES_MAX: u64 = 16 << 10;
 
-pub(super) const TRANSFER_OPS: ValueTypeTransferOps = ValueTypeTransferOps {
-    module: None,
-    has_pages: true,
-    digest_pages,
-    copy_pages,
-    digest_old: digest_old_value,
+pub(super) const TYPE: ValueType = ValueType {
+    has_independent_pieces: true,
+    // DUMP builds an HNSW graph.
+    has_slow_dump: true,
+    pages: Pages::Own { digest: digest_pages, copy: copy_pages },
+    dump: ("KV.VDUMP", &[b"0"]),
     small_bytes_max: Some(SMALL_SET_BYTES_MAX),
-    // Avoid DUMP, which builds an HNSW graph.
-    payload: |value| value.run_read_command("KV.VDUMP", &[b"0"]),
-    pieces: emit_create_commands,
+    availability: Some(Availability {
+        plural: "vector sets",
+        probe: &["VCARD", PROBE_KEY],
+        format: RdbFormat::Redis88,
+        needs_search: false,
+        left_out: "they hold vector sets (--for redis)",
+        loaded_by: None,
+    }),
+    ..WHOLE
 };
 
-fn digest_pages(pages: &mut PageReader<'_>, key: &Key, digest: &mut Digest) -> anyhow::Result<()> {
-    while let Reply::Bulk(payload) =
-        pages.run_unpaged_command(&key.build_command("KV.VDUMP", &[digest.vector_count().to_string().as_bytes()]))?
-    {
-        let mut elements = VectorSetDecoder::new(usize::MAX);
+/// Reads some elements, from the one with the number `first` on. None behind the last one.
+fn read_page(pages: &mut PageReader<'_>, key: &Key, first: u64) -> anyhow::Result<Option<VectorSetDecoder>> {
+    let reply = pages.run_unpaged_command(&key.build_command("KV.VDUMP", &[first.to_string().as_bytes()]))?;
+    Ok(parse_optional_string(&reply)?.map(|payload| {
+        let mut elements = VectorSetDecoder::new(STRING_BYTES_MAX);
         elements.feed(&mut payload.into());
+        elements
+    }))
+}
+
+fn digest_pages(pages: &mut PageReader<'_>, key: &Key, digest: &mut Digest) -> anyhow::Result<()> {
+    while let Some(mut elements) = read_page(pages, key, digest.vector_count())? {
         digest.add_vectors(&mut elements)?;
     }
     Ok(())
@@ -54,69 +66,82 @@ fn digest_pages(pages: &mut PageReader<'_>, key: &Key, digest: &mut Digest) -> a
 
 /// The commands that it makes are for DSTORE only, because the payloads have no graph.
 fn copy_pages(pages: &mut PageReader<'_>, key: &Key, to: CopyDestination<'_, '_>) -> anyhow::Result<()> {
-    let mut dump_from = |first: u64| -> anyhow::Result<Option<VectorSetDecoder>> {
-        let reply = pages.run_unpaged_command(&key.build_command("KV.VDUMP", &[first.to_string().as_bytes()]))?;
-        Ok(if let Reply::Bulk(payload) = reply { Some(decoder_of(payload)) } else { None })
-    };
-    emit_restore_commands(&mut dump_from, to.key, to.sink)
-}
-
-fn digest_old_value(value: &BackedUpValue<'_>, digest: &mut Digest) -> anyhow::Result<()> {
-    while let Some(mut elements) = dump_vectors_from(value, digest.vector_count())? {
-        digest.add_vectors(&mut elements)?;
-    }
-    Ok(())
-}
-
-fn dump_vectors_from(value: &BackedUpValue<'_>, first: u64) -> anyhow::Result<Option<VectorSetDecoder>> {
-    Ok(value.run_read_command("KV.VDUMP", &[first.to_string().as_bytes()])?.map(decoder_of))
-}
-
-fn decoder_of(payload: Bytes) -> VectorSetDecoder {
-    let mut elements = VectorSetDecoder::new(STRING_BYTES_MAX);
-    elements.feed(&mut payload.into());
-    elements
-}
-
-fn emit_create_commands(
-    value: &BackedUpValue<'_>,
-    to: &Key,
-    _: &Path,
-    sink: &mut CommandSink<'_>,
-) -> anyhow::Result<()> {
-    emit_restore_commands(&mut |first| dump_vectors_from(value, first), to, sink)
-}
-
-/// Makes the commands that create a vector set. `dump_from` runs KV.VDUMP from a position on.
-fn emit_restore_commands(
-    dump_from: &mut dyn FnMut(u64) -> anyhow::Result<Option<VectorSetDecoder>>,
-    to: &Key,
-    sink: &mut CommandSink<'_>,
-) -> anyhow::Result<()> {
-    let (mut batch, mut count, mut is_created) = (None, 0, false);
-    let mut send = |payload: Vec<u8>| {
-        let is_first = !std::mem::replace(&mut is_created, true);
-        sink(if is_first {
-            to.build_command("RESTORE", &[b"0", &payload])
-        } else {
-            to.build_command("KV.VRESTORE", &[&payload])
-        })
-    };
-    let mut add = |header: &VectorSetHeader, element: VectorSetElement| {
-        batch.get_or_insert_with(|| VectorElementBatch::new(header, to, ALWAYS_ACCEPTED_ARGUMENT_BYTES)).add(element)
-    };
-    while let Some(mut elements) = dump_from(count)? {
+    let (mut commands, mut count) = (VectorSetCommands::new(to.key, ALWAYS_ACCEPTED_ARGUMENT_BYTES), 0);
+    while let Some(mut elements) = read_page(pages, key, count)? {
         while let Some((header, element)) = elements.next_element()? {
             count += 1;
-            add(header, element).map_or(Ok(()), &mut send)?;
+            commands.add(header, element, to.sink)?;
         }
     }
-    let Some(mut batch) = batch else { bail!(Unusable::new("a vector set has no elements")) };
-    send(batch.take_payload())
+    if count == 0 {
+        bail!(Unusable::new("a vector set has no elements"));
+    }
+    commands.finish(to.sink)?.finish_as_pieces(to.key, to.sink)
+}
+
+/// Converts an encoded vector set, without its HNSW graph.
+pub(crate) fn convert(
+    to: &ValueConverter<'_>,
+    value: &mut EncodedValue<'_, '_>,
+    sink: &mut CommandSink<'_>,
+) -> anyhow::Result<ValueForm> {
+    let mut elements = VectorSetDecoder::new(to.string_bytes_max);
+    let mut commands = VectorSetCommands::new(to.key, to.value_bytes_max);
+    elements.feed(value.reader.value_bytes());
+    loop {
+        match elements.next_element() {
+            Ok(Some((header, element))) => commands.add(header, element, sink)?,
+            Ok(None) => {
+                if !value.advance()? {
+                    return commands.finish(sink);
+                }
+                elements.feed(value.reader.value_bytes());
+            }
+            Err(_) => return value.skip(unsupported_module_message(ModuleName::VECTOR_SET)).map(ValueForm::Refused),
+        }
+    }
+}
+
+/// Turns elements into the commands that create a set: a RESTORE, and KV.VRESTORE for the elements that exceed its payload.
+struct VectorSetCommands<'a> {
+    key: &'a Key,
+    value_bytes_max: usize,
+    batch: Option<VectorElementBatch>,
+    is_created: bool,
+}
+
+impl<'a> VectorSetCommands<'a> {
+    fn new(key: &'a Key, value_bytes_max: usize) -> VectorSetCommands<'a> {
+        VectorSetCommands { key, value_bytes_max, batch: None, is_created: false }
+    }
+
+    fn add(
+        &mut self,
+        header: &VectorSetHeader,
+        element: VectorSetElement,
+        sink: &mut CommandSink<'_>,
+    ) -> anyhow::Result<()> {
+        let batch = self.batch.get_or_insert_with(|| VectorElementBatch::new(header, self.key, self.value_bytes_max));
+        let Some(payload) = batch.add(element) else { return Ok(()) };
+        if std::mem::replace(&mut self.is_created, true) {
+            return sink(self.key.build_command("KV.VRESTORE", &[&payload]));
+        }
+        // Delete first, so that a failed RESTORE leaves no old set to append to.
+        sink(self.key.build_command("DEL", &[]))?;
+        sink(self.key.build_command("RESTORE", &[b"0", &payload]))
+    }
+
+    fn finish(mut self, sink: &mut CommandSink<'_>) -> anyhow::Result<ValueForm> {
+        match self.batch.as_mut().map(VectorElementBatch::take_payload) {
+            None => Ok(ValueForm::Empty),
+            Some(payload) if !self.is_created => Ok(ValueForm::Payload(payload)),
+            Some(payload) => sink(self.key.build_command("KV.VRESTORE", &[&payload])).map(|()| ValueForm::Pieces),
+        }
+    }
 }
 
 /// An incremental decoder of the elements of one vector set.
-pub struct VectorSetDecoder {
+pub(crate) struct VectorSetDecoder {
     bytes: Vec<u8>,
     /// How many bytes at the start of `bytes` have already been decoded.
     read: usize,
@@ -127,19 +152,19 @@ pub struct VectorSetDecoder {
 
 impl VectorSetDecoder {
     /// A decoder that rejects strings longer than `string_bytes_max`.
-    pub fn new(string_bytes_max: usize) -> VectorSetDecoder {
+    pub(crate) fn new(string_bytes_max: usize) -> VectorSetDecoder {
         VectorSetDecoder { bytes: Vec::new(), read: 0, reader: None, string_bytes_max }
     }
 
     /// Moves the next bytes of the value into the decoder.
-    pub fn feed(&mut self, bytes: &mut Vec<u8>) {
+    pub(crate) fn feed(&mut self, bytes: &mut Vec<u8>) {
         self.bytes.drain(..std::mem::take(&mut self.read));
         self.bytes.append(bytes);
     }
 
     /// Decodes the next element, and returns it with the set's header. Returns `None` if the decoder needs more input, or if the set has no
     /// more elements.
-    pub fn next_element(&mut self) -> Result<Option<(&VectorSetHeader, VectorSetElement)>, RdbError> {
+    pub(crate) fn next_element(&mut self) -> Result<Option<(&VectorSetHeader, VectorSetElement)>, RdbError> {
         let mut rest = &self.bytes[self.read..];
         if self.reader.is_none() {
             self.reader = none_if_truncated(VectorSetReader::new(&mut rest, self.string_bytes_max))?;
@@ -156,7 +181,7 @@ fn none_if_truncated<T>(result: Result<T, RdbError>) -> Result<Option<T>, RdbErr
 }
 
 /// Vector set elements that are collected for one RESTORE or KV.VRESTORE payload.
-pub struct VectorElementBatch {
+struct VectorElementBatch {
     /// The vector set's header, which goes into every payload. Only the first payload needs the projection matrix, so the matrix is removed
     /// once that payload is encoded.
     header: VectorSetHeader,
@@ -170,7 +195,7 @@ pub struct VectorElementBatch {
 
 impl VectorElementBatch {
     /// An empty batch for the set at `key`, in a cluster that accepts arguments of up to `value_bytes_max`.
-    pub fn new(header: &VectorSetHeader, key: &Key, value_bytes_max: usize) -> VectorElementBatch {
+    fn new(header: &VectorSetHeader, key: &Key, value_bytes_max: usize) -> VectorElementBatch {
         let bytes = header.projection.as_ref().map_or(0, |(_, matrix)| matrix.len());
         VectorElementBatch {
             header: header.clone(),
@@ -183,7 +208,7 @@ impl VectorElementBatch {
 
     /// Adds a vector set element. If the current payload has no room for it, returns that payload, and starts the next one with the
     /// element.
-    pub fn add(&mut self, element: VectorSetElement) -> Option<Vec<u8>> {
+    fn add(&mut self, element: VectorSetElement) -> Option<Vec<u8>> {
         // The shortest source of a posting is an array's item, such as `1,`.
         let postings = ELEMENT_POSTINGS_MAX.min(element.attributes.len() / 2);
         let strings_bytes = element.name.len() + element.attributes.len() + element.vector.len();
@@ -196,7 +221,7 @@ impl VectorElementBatch {
     }
 
     /// Encodes the collected elements as a payload, and empties the batch.
-    pub fn take_payload(&mut self) -> Vec<u8> {
+    fn take_payload(&mut self) -> Vec<u8> {
         let payload = VectorSetWriter::unlinked(&self.header, &std::mem::take(&mut self.elements));
         self.header.projection = None;
         self.bytes = 0;

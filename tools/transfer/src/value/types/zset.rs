@@ -1,23 +1,28 @@
 //! Sorted sets. A large one is read with ZSCAN.
 
 use anyhow::Context;
-use dstore_rdb::{Element, Kind};
+use dstore_rdb::Element;
+use dstore_resp::Reply;
 use dstore_resp_client::reply::parse_number;
 
-use super::ValueTypeTransferOps;
+use super::{Pages, ValueType, WHOLE};
 use crate::command::Key;
+use crate::differences::Content;
+use crate::listing::{ItemListing, ListedValue, Listing, changed_members};
+use crate::merge::emit_members;
 use crate::old_value::ElementSink;
 use crate::pages::PageReader;
 
-pub(super) const TRANSFER_OPS: ValueTypeTransferOps = ValueTypeTransferOps {
-    module: None,
-    has_pages: true,
-    digest_pages: |pages, _, digest| pages.digest_elements(read_elements, digest),
-    copy_pages: |pages, _, to| pages.copy_elements(read_elements, Kind::SortedSet, to),
-    digest_old: |value, digest| value.digest_elements(digest),
-    small_bytes_max: None,
-    payload: |value| value.run_read_command("DUMP", &[]),
-    pieces: |value, to, directory, sink| value.emit_collection_commands(Kind::SortedSet, to, directory, sink),
+pub(super) const TYPE: ValueType = ValueType {
+    leaves_unused_records: true,
+    pages: Pages::Elements(read_elements),
+    is_collection: true,
+    merge: Some(emit_members),
+    listing: Listing::Items(ItemListing {
+        changed: Some(|values, names| changed_members(values, names, find_member)),
+        ..ItemListing::of_collection("ZCARD")
+    }),
+    ..WHOLE
 };
 
 fn read_elements(pages: &mut PageReader<'_>, _: &Key, sink: &mut ElementSink<'_>) -> anyhow::Result<()> {
@@ -28,4 +33,8 @@ fn read_elements(pages: &mut PageReader<'_>, _: &Key, sink: &mut ElementSink<'_>
         }
     }
     Ok(())
+}
+
+fn find_member(set: &ListedValue<'_>, name: &[u8]) -> anyhow::Result<Option<Content>> {
+    Ok(if let Reply::Double(score) = set.call("ZSCORE", &[name])? { Some(Content::Score(score)) } else { None })
 }

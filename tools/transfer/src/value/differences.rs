@@ -3,15 +3,14 @@
 
 use std::collections::BTreeMap;
 
+use bytes::Bytes;
 use dstore_storage::date::time;
-use indicatif::HumanCount;
 use serde_json::Value;
 
-use super::value::{Content, Item};
-use crate::debug::describe::quote_truncated;
+use crate::command::quote_truncated;
 
 /// Further differences of one change are only counted.
-pub(super) const LINES_MAX: usize = 10;
+pub(crate) const LINES_MAX: usize = 10;
 /// Maximum bytes shown of a name or a value.
 const BYTES_SHOWN: usize = 80;
 /// Maximum number of fields shown of a stream's entry.
@@ -19,36 +18,53 @@ const ENTRY_FIELDS_SHOWN: usize = 4;
 /// A list that one log entry has pushed at one end and trimmed at the other is recognized if it has moved by at most so many elements.
 const LIST_SHIFT_MAX: usize = 100;
 
+/// What a collection keeps under a name: that of a field, member or group, or the id of an entry.
+#[derive(Clone, Debug, PartialEq)]
+pub(crate) enum Content {
+    /// A member of a set.
+    Nothing,
+    Score(f64),
+    Field {
+        value: Bytes,
+        deadline_ms: Option<u64>,
+    },
+    /// An element of a list or an array. Its name is its index.
+    Element(Bytes),
+    /// The fields and values of a stream's entry, in turns.
+    Entry(Vec<Bytes>),
+    Group {
+        last_id: Bytes,
+        consumers: i64,
+        pending: i64,
+    },
+}
+
+/// A part of a collection, with its name.
+pub(crate) type Item = (Bytes, Content);
+
+/// What differs between two values.
 #[derive(Default)]
-pub(super) struct Differences {
-    lines: Vec<String>,
-    omitted: u64,
+pub struct Differences {
+    /// The first differences.
+    pub lines: Vec<String>,
+    /// The number of the others.
+    pub omitted: u64,
 }
 
 impl Differences {
-    pub(super) fn into_lines(mut self) -> Vec<String> {
-        self.lines.extend((self.omitted > 0).then(|| format!("and {} more", HumanCount(self.omitted))));
-        self.lines
-    }
-
     fn push(&mut self, line: impl FnOnce() -> String) {
         if self.lines.len() < LINES_MAX { self.lines.push(line()) } else { self.omitted += 1 }
     }
 
-    /// Counts differences that were not read.
-    pub(super) fn omit(&mut self, count: u64) {
-        self.omitted += count;
-    }
-
     /// Adds a line for one item of a collection, unless it is unchanged.
-    pub(super) fn item(&mut self, name: &[u8], old: Option<&Content>, new: Option<&Content>) {
+    pub(crate) fn item(&mut self, name: &[u8], old: Option<&Content>, new: Option<&Content>) {
         if let Some(content) = old.or(new).filter(|_| old != new) {
             self.push(|| change_line(&describe_name(name, content), old.map(describe), new.map(describe)));
         }
     }
 
     /// Compares items by their names.
-    pub(super) fn named_items(&mut self, old: &[Item], new: &[Item]) {
+    pub(crate) fn named_items(&mut self, old: &[Item], new: &[Item]) {
         let [old_by_name, new_by_name] =
             [old, new].map(|items| BTreeMap::from_iter(items.iter().map(|(name, content)| (name, content))));
         for (name, content) in old {
@@ -60,7 +76,7 @@ impl Differences {
     }
 
     /// Compares two lists. A removed element has its old index, and an added one its new index.
-    pub(super) fn lists(&mut self, old: &[Item], new: &[Item]) {
+    pub(crate) fn lists(&mut self, old: &[Item], new: &[Item]) {
         let is_same = |old: &Item, new: &Item| old.1 == new.1;
         let (old, new) = without_common_ends(old, new, is_same);
         // The number of elements at the end of `left` with which `right` begins.
@@ -80,12 +96,12 @@ impl Differences {
     }
 
     /// Shows the old value of a string or document that is gone.
-    pub(super) fn former_text(&mut self, old: &[u8]) {
+    pub(crate) fn former_text(&mut self, old: &[u8]) {
         self.push(|| format!("was {}", quote(old)));
     }
 
     /// Compares two strings. Of long ones, it shows the part that differs.
-    pub(super) fn texts(&mut self, old: &[u8], new: &[u8]) {
+    pub(crate) fn texts(&mut self, old: &[u8], new: &[u8]) {
         if old == new {
             return;
         } else if old.len().max(new.len()) <= BYTES_SHOWN {
@@ -97,7 +113,7 @@ impl Differences {
     }
 
     /// Compares two JSON documents by paths, or as text if they nest too deep to parse.
-    pub(super) fn documents(&mut self, old: &[u8], new: &[u8]) {
+    pub(crate) fn documents(&mut self, old: &[u8], new: &[u8]) {
         match [old, new].map(serde_json::from_slice::<Value>) {
             [Ok(old), Ok(new)] => self.json_values(&mut "$".to_owned(), Some(&old), Some(&new)),
             _ => self.texts(old, new),
@@ -193,7 +209,8 @@ mod tests {
     fn lines(compare: impl FnOnce(&mut Differences)) -> String {
         let mut differences = Differences::default();
         compare(&mut differences);
-        differences.into_lines().join("; ")
+        differences.lines.extend((differences.omitted > 0).then(|| format!("and {} more", differences.omitted)));
+        differences.lines.join("; ")
     }
 
     #[test]

@@ -2,8 +2,9 @@
 
 use anyhow::Context as _;
 use bytes::Bytes;
-use dstore_transfer::command::Key;
-use dstore_transfer::pieces::CommandSink;
+
+use crate::command::Key;
+use crate::pieces::CommandSink;
 
 /// An array or object is split if its text is longer than this.
 const PIECE_BYTES_MAX: usize = 128 << 10;
