@@ -8,6 +8,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use bytes::Bytes;
 use dstore_resp::Reply;
 
+use crate::paused_keys::PausedKeys;
 use crate::subscribers::Subscribers;
 
 /// What the client's node sends along with a script.
@@ -23,6 +24,8 @@ pub struct ScriptOptions {
     pub may_ask: bool,
     /// Its questions so far, with their answers.
     pub answers: Vec<(Vec<Bytes>, Reply)>,
+    /// The keys that it must not write, because KV.PAUSE holds their writes back.
+    pub paused: Vec<PausedKeys>,
 }
 
 /// The caller of one script. All runs of that script at a node share it.

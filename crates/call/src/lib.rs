@@ -10,6 +10,7 @@ mod erasure;
 mod limits;
 mod message;
 mod once;
+mod paused_keys;
 mod subscribers;
 
 pub use arguments::ArgumentReader;
@@ -19,4 +20,5 @@ pub use erasure::Erasure;
 pub use limits::Limits;
 pub use message::Message;
 pub use once::Once;
+pub use paused_keys::PausedKeys;
 pub use subscribers::{Subscribed, Subscribers};

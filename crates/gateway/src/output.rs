@@ -118,6 +118,8 @@ pub enum BackupStep {
         range: RangeId,
         /// Its index at the point.
         index: LogIndex,
+        /// Whether the client needs only the receipts of KV.ONCE.
+        only_receipts: bool,
     },
     /// Read the next chunk.
     Next,

@@ -52,8 +52,8 @@ mod search;
 mod types;
 
 pub use dstore_call::{
-    ArgumentReader, CallCount, Caller, Erasure, Limits, Message, Once, ScriptCalls, ScriptOptions, Subscribed,
-    Subscribers,
+    ArgumentReader, CallCount, Caller, Erasure, Limits, Message, Once, PausedKeys, ScriptCalls, ScriptOptions,
+    Subscribed, Subscribers,
 };
 pub use dstore_script::{Dialect as LuaDialect, load_elsewhere};
 pub use dstore_search::RowSpool;

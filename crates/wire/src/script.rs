@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use dstore_call::{CallCount, Erasure, ScriptCalls, ScriptOptions};
+use dstore_call::{CallCount, Erasure, PausedKeys, ScriptCalls, ScriptOptions};
 use dstore_resp::{CommandSpec, Decoded, ProtocolVersion, ReplyDecoder, ReplyLimits, encode};
 
 /// [`ScriptOptions`]
@@ -17,6 +17,17 @@ pub(crate) struct WireOptions {
     may_ask: bool,
     #[prost(message, repeated, tag = "4")]
     answers: Vec<WireAnswer>,
+    #[prost(message, repeated, tag = "5")]
+    paused: Vec<WirePausedKeys>,
+}
+
+/// [`PausedKeys`]
+#[derive(Clone, PartialEq, prost::Message)]
+struct WirePausedKeys {
+    #[prost(bytes = "vec", tag = "1")]
+    databases: Vec<u8>,
+    #[prost(bytes = "bytes", repeated, tag = "2")]
+    patterns: Vec<Bytes>,
 }
 
 #[derive(Clone, PartialEq, prost::Message)]
@@ -30,19 +41,23 @@ struct WireAnswer {
 
 impl WireOptions {
     pub(crate) fn new(
-        &ScriptOptions { shows_calls, tracks_reads, may_ask, ref answers, .. }: &ScriptOptions,
+        &ScriptOptions { shows_calls, tracks_reads, may_ask, ref answers, ref paused, .. }: &ScriptOptions,
     ) -> WireOptions {
         let answers = answers.iter().map(|(question, answer)| {
             let mut reply = Vec::new();
             encode(answer, ProtocolVersion::Resp3, &mut reply);
             WireAnswer { question: question.clone(), reply }
         });
-        WireOptions { shows_calls, tracks_reads, may_ask, answers: answers.collect() }
+        let paused =
+            paused.iter().cloned().map(|PausedKeys { databases, patterns }| WirePausedKeys { databases, patterns });
+        WireOptions { shows_calls, tracks_reads, may_ask, answers: answers.collect(), paused: paused.collect() }
     }
 
     /// None if an answer is invalid.
     pub(crate) fn read(self) -> Option<ScriptOptions> {
-        let WireOptions { shows_calls, tracks_reads, may_ask, answers } = self;
+        let WireOptions { shows_calls, tracks_reads, may_ask, answers, paused } = self;
+        let paused =
+            paused.into_iter().map(|WirePausedKeys { databases, patterns }| PausedKeys { databases, patterns });
         let read = |WireAnswer { question, reply }| match ReplyDecoder::new(ReplyLimits::default()).decode(&reply) {
             Ok(Decoded::Message(answer, _)) => Some((question, answer)),
             _ => None,
@@ -53,6 +68,7 @@ impl WireOptions {
             takes_questions: true,
             may_ask,
             answers: answers.into_iter().map(read).collect::<Option<_>>()?,
+            paused: paused.collect(),
         })
     }
 }

@@ -12,7 +12,7 @@ use super::monitor::Monitors;
 use crate::auth::Auth;
 use crate::pubsub::PubSub;
 use crate::reply::{OrError, either, fail, integer, milliseconds, one_line};
-use crate::session::{Blocked, ClientAddress, Library, Multi, Session, Sessions};
+use crate::session::{Blocked, ClientAddress, Held, Library, Multi, Session, Sessions};
 use crate::settings::Config;
 use crate::tracking::Tracking;
 
@@ -129,7 +129,7 @@ pub(crate) fn pause(now: Time, sessions: &mut Sessions, request: &[Bytes]) -> Or
     let Ok(writes_only) = request.get(3).map_or(Ok(false), |mode| either(mode, "WRITE", "ALL")) else {
         return fail("ERR CLIENT PAUSE mode must be WRITE or ALL");
     };
-    sessions.pause(now, milliseconds(&request[2])?, writes_only);
+    sessions.pauses.begin(now, milliseconds(&request[2])?, if writes_only { Held::Writes } else { Held::Everything });
     Ok(())
 }
 

@@ -1,4 +1,4 @@
-//! CLIENT LIST, KILL, UNBLOCK, PAUSE and UNPAUSE, and HOTKEYS, for the clients of all nodes.
+//! CLIENT LIST, KILL, UNBLOCK, PAUSE and UNPAUSE, KV.PAUSE and HOTKEYS, for the clients of all nodes.
 //!
 //! ```text
 //!  CLIENT LIST at A ──CLIENTS──> B, C ──their part──> A: the client is told all of it
@@ -25,8 +25,8 @@ pub(crate) const ANSWER_WITHIN: Duration = Duration::from_secs(1);
 
 /// Whether a command concerns the clients of all nodes.
 pub(crate) fn is_for_all_nodes(command: CommandId) -> bool {
-    use CommandId::{ClientKill, ClientList, ClientPause, ClientUnblock, ClientUnpause};
-    matches!(command, ClientList | ClientKill | ClientUnblock | ClientPause | ClientUnpause)
+    use CommandId::{ClientKill, ClientList, ClientPause, ClientUnblock, ClientUnpause, KvPause};
+    matches!(command, ClientList | ClientKill | ClientUnblock | ClientPause | ClientUnpause | KvPause)
         || hot_keys::is_for_all_nodes(command)
 }
 
@@ -97,6 +97,7 @@ impl Query {
             CommandId::HotKeysReset if self.count > 0 => Reply::error(hot_keys::STOP_FIRST),
             CommandId::ClientPause
             | CommandId::ClientUnpause
+            | CommandId::KvPause
             | CommandId::HotKeysStart
             | CommandId::HotKeysStop
             | CommandId::HotKeysReset

@@ -41,7 +41,8 @@ pub(super) fn back_up(
         (b"LOG", [range, index, term]) => {
             BackupStep::Log(RangeId(number(range)?), LogIndex(number(index)?), Some(Term(number(term)?)))
         }
-        (b"RANGES" | b"BEGIN" | b"LOG" | b"POINT" | b"OPEN" | b"READ" | b"TIP", _) | (b"ENTRIES", [_, _]) => {
+        (b"RANGES" | b"BEGIN" | b"LOG" | b"POINT" | b"OPEN" | b"READ" | b"RECEIPTS" | b"TIP", _)
+        | (b"ENTRIES", [_, _]) => {
             return fail(SYNTAX);
         }
         _ => return Ok(None),

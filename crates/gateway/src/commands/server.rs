@@ -96,11 +96,12 @@ pub(crate) fn back_up(
         (b"RANGES" | b"BEGIN" | b"LOG", _) => return fail(SEVERAL_RANGES),
         (b"POINT", []) => return Ok(BackupAnswer::Coordinator),
         (b"OPEN", []) => BackupStep::Open,
-        (b"READ", [node, connection, range, index]) => BackupStep::Read {
+        (b"READ" | b"RECEIPTS", [node, connection, range, index]) => BackupStep::Read {
             node: number(node)?,
             connection: number(connection)?,
             range: RangeId(number(range)?),
             index: LogIndex(number(index)?),
+            only_receipts: name == b"RECEIPTS",
         },
         (b"ENTRIES", [range, index]) => BackupStep::Entries(RangeId(number(range)?), LogIndex(number(index)?)),
         (b"ENTRIES", [range, index, term]) => {

@@ -50,7 +50,7 @@ impl Gateway {
         !(self.auth.is_in_doubt(now)
             || self.handover.is_some()
             || self.migrating_since.is_some()
-            || self.sessions.are_writes_paused(now)
+            || self.sessions.pauses.is_any(now)
             || (session.paths.published && !self.pubsub.is_unused()))
     }
 

@@ -340,7 +340,9 @@ impl Gateway {
         } else if name == CommandId::ClientPause {
             client::pause(now.mono, &mut self.sessions, args)?;
         } else if name == CommandId::ClientUnpause {
-            self.sessions.unpause(now.mono);
+            self.sessions.unpause(now.mono, None);
+        } else if name == CommandId::KvPause {
+            told.count = self.pause_keys(env, asker, args)?;
         } else if name == CommandId::ClientUnblock && args.len() > 4 {
             return Err(wrong_subcommand(args));
         } else if name == CommandId::ClientUnblock {
@@ -415,8 +417,8 @@ impl Gateway {
         for (position, (spec, args)) in (1..).zip(queued) {
             let atomic_position = NonZeroU32::new(position).filter(|_| is_atomic);
             let user = self.sessions.get(id).and_then(|session| restricted_user(session, spec));
-            let command =
-                Command { spec, args, db, version, user, caller: self.caller(id, spec), once: None, atomic_position };
+            let caller = self.caller(env.now, id, spec);
+            let command = Command { spec, args, db, version, user, caller, once: None, atomic_position };
             if let Some(denied) = self.recheck(env.now, id, &command, true) {
                 steps.push(Step::Refused(denied.reply_in_exec()));
                 continue;

@@ -12,6 +12,7 @@ mod cursor_reads;
 mod discovery;
 mod exec_limits;
 mod internal;
+mod key_pause;
 mod local;
 mod lookahead;
 mod migration;
@@ -545,7 +546,7 @@ impl Gateway {
 
     /// Whether CLIENT PAUSE is in force, which promises that the data does not change.
     pub fn are_writes_paused(&self, now: Now) -> bool {
-        self.sessions.are_writes_paused(now.mono)
+        self.sessions.pauses.hold_all_writes(now.mono)
     }
 
     /// Whether the client asked to be evicted last when clients use too much memory.

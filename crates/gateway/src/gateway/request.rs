@@ -32,6 +32,8 @@ use crate::session::{Blocked, ChunkedRequest, Expects, MessagePaths, Session, le
 const HTTP_WORDS: [&[u8]; 2] = [b"POST", b"Host:"];
 /// The delay of a PUBLISH that its turn has no time for.
 const NEXT_TURN: Duration = Duration::from_millis(1);
+/// The first feature level at which every node knows KV.PAUSE and KV.RECEIPT.
+const MOVING_LEVEL: u32 = 21;
 
 impl Gateway {
     /// Handles a request of a session. Replies come from [`Gateway::poll_output`] in request order: at once if this
@@ -140,7 +142,7 @@ impl Gateway {
     /// Tells tracking and the monitors of a command that goes to a range, and names the caller of a script.
     #[inline]
     pub(super) fn announce_command(&mut self, now: Now, id: SessionId, command: &mut Command) {
-        command.caller = self.caller(id, command.spec);
+        command.caller = self.caller(now, id, command.spec);
         if self.tracking.is_on(id) {
             self.tracking.note_reads(id, std::slice::from_ref(command), &self.settings.limits().commands);
         }
@@ -236,9 +238,7 @@ impl Gateway {
         if spec.traits.has(Traits::MATCHES) && args.iter().any(is_long) {
             return fail("ERR the pattern is too long");
         }
-        if spec.id == CommandId::KvTsUnlist && env.node.feature_level() < UNLIST_LEVEL {
-            return fail("ERR not executed: KV.TSUNLIST works once the upgrade is final");
-        }
+        check_is_known_to_all_nodes(env, spec)?;
         level_20::check_key_count(spec, args, !in_multi, || env.node.feature_level())?;
         let Some(multi) = session.transaction.multi() else { return Ok(spec) };
         check_fits_receipt(multi, spec)?;
@@ -309,7 +309,7 @@ impl Gateway {
         if spec.parent == Some(CommandId::Sentinel) && self.primary.is_pending(&env.node.cluster_nodes(false)) {
             return Some((Blocked::PrimaryUnknown, self.next_check.max(now + NEXT_TURN)));
         }
-        if let Some(until) = self.sessions.paused_until(env, session, spec, args) {
+        if let Some(until) = self.sessions.pauses.holds_until(env, self.auth.databases(), session, (spec, args)) {
             return Some((Blocked::Paused, until));
         }
         if may_be_guessing(session, spec.id, args)
@@ -443,6 +443,22 @@ impl Gateway {
         let line = self.client_view().describe(now, id, None);
         self.auth.log_refusal(now, session, &line, refusal, self.settings.config());
     }
+}
+
+/// Refuses the commands that a node of the last release lacks, as long as the cluster may have one.
+fn check_is_known_to_all_nodes(env: Env<'_>, spec: &CommandSpec) -> OrError<()> {
+    let level = match spec.id {
+        CommandId::KvTsUnlist => UNLIST_LEVEL,
+        CommandId::KvPause | CommandId::KvReceipt => MOVING_LEVEL,
+        _ => return Ok(()),
+    };
+    if env.node.feature_level() < level {
+        return fail(format!(
+            "ERR not executed: {} works once the upgrade is final",
+            spec.full_name.to_ascii_uppercase()
+        ));
+    }
+    Ok(())
 }
 
 /// Refuses the commands that cannot be queued in a MULTI.

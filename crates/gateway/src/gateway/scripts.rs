@@ -26,11 +26,18 @@ impl Gateway {
 
     /// The caller of a session's next command, if that runs a script.
     #[inline]
-    pub(super) fn caller(&self, id: SessionId, spec: &CommandSpec) -> Option<Arc<Caller>> {
+    pub(super) fn caller(&self, now: Now, id: SessionId, spec: &CommandSpec) -> Option<Arc<Caller>> {
         has_caller(spec).then(|| {
             let (shows_calls, tracks_reads) = (self.monitors.want(spec), self.tracking.caches_next(id));
-            let options =
-                ScriptOptions { shows_calls, tracks_reads, takes_questions: true, may_ask: true, answers: Vec::new() };
+            let paused = self.sessions.pauses.selections(now.mono).cloned().collect();
+            let options = ScriptOptions {
+                shows_calls,
+                tracks_reads,
+                takes_questions: true,
+                may_ask: true,
+                answers: Vec::new(),
+                paused,
+            };
             Caller::new(options, self.subscribers()).into()
         })
     }

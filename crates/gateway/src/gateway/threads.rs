@@ -19,7 +19,7 @@ impl Gateway {
     pub fn review_permits(&mut self, now: Now) {
         let logs_all = (0..THREAD_READ_US_MAX).contains(&self.settings.config().slow_log_slower_us);
         let is_watched = !self.monitors.is_empty() || self.hot_keys.is_active();
-        let sees_all = logs_all || is_watched || self.sessions.are_reads_paused(now.mono);
+        let sees_all = logs_all || is_watched || self.sessions.pauses.hold_reads(now.mono);
         self.permits.set_users(self.auth.version_for_threads(now.mono).filter(|_| !sees_all));
     }
 

@@ -12,6 +12,7 @@ mod client;
 pub(crate) mod level_20;
 mod library;
 mod paths;
+mod pauses;
 mod replica_handshake;
 mod slot;
 mod table;
@@ -33,6 +34,7 @@ pub use self::client::ClientAddress;
 pub(crate) use self::level_20::ChunkedRequest;
 pub(crate) use self::library::Library;
 pub(crate) use self::paths::MessagePaths;
+pub(crate) use self::pauses::Held;
 pub(crate) use self::replica_handshake::{RdbFilter, ReplicaHandshake};
 use self::slot::Slot;
 pub(crate) use self::slot::{Expects, Invalidation, Pending, Ready};
@@ -58,7 +60,7 @@ const INVALIDATION_BYTES_MAX: usize = 1 << 20;
 pub(crate) enum Blocked {
     /// The session or its rights may change before its last request is answered: see [`Expects::is_barrier`].
     Barrier,
-    /// CLIENT PAUSE holds the next request.
+    /// CLIENT PAUSE or KV.PAUSE holds the next request.
     Paused,
     /// The next request is SYNC, or concerns pub/sub: all earlier ones must be answered, and the turn must have time for it.
     EarlierReplies,

@@ -2,16 +2,15 @@
 
 use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
-use std::time::Duration;
 
 use bytes::Bytes;
 use dstore_acl::User;
+use dstore_kv::PausedKeys;
 use dstore_raft::{NodeId, Time};
-use dstore_resp::{CommandId, CommandSpec};
 use dstore_wire::{Now, SessionId};
 
+use super::pauses::Pauses;
 use super::{Blocked, Client, ClientAddress, Session};
-use crate::env::Env;
 use crate::output::Outbox;
 
 /// Bytes of replies per session and turn; then other sessions are served first.
@@ -41,13 +40,6 @@ impl Schedule {
     }
 }
 
-/// CLIENT PAUSE: which commands are held, and until when.
-#[derive(Clone, Copy, Debug)]
-struct Pause {
-    writes_only: bool,
-    until: Time,
-}
-
 /// The sessions of a node; lookup by id in constant time.
 #[derive(Debug, Default)]
 pub(crate) struct Sessions {
@@ -60,7 +52,7 @@ pub(crate) struct Sessions {
     /// Sessions with work that have used up their share of this turn.
     next_turn: Vec<SessionId>,
     timers: BTreeSet<(Time, SessionId)>,
-    pause: Option<Pause>,
+    pub(crate) pauses: Pauses,
     /// Whether the node is being removed from its cluster: new sessions are closed.
     is_draining: bool,
 }
@@ -248,51 +240,11 @@ impl Sessions {
         if self.next_turn.is_empty() { self.timers.first().map_or(Time::FAR_FUTURE, |(time, _)| *time) } else { now }
     }
 
-    /// CLIENT PAUSE. If two pauses overlap, the later end and the stricter mode apply.
-    pub(crate) fn pause(&mut self, now: Time, length: Duration, writes_only: bool) {
-        let old = self.pause.filter(|old| old.until > now).unwrap_or(Pause { writes_only, until: now });
-        self.pause = Some(Pause { writes_only: writes_only && old.writes_only, until: old.until.max(now + length) });
-    }
-
-    pub(crate) fn are_writes_paused(&self, now: Time) -> bool {
-        self.pause.is_some_and(|pause| pause.until > now)
-    }
-
-    pub(crate) fn are_reads_paused(&self, now: Time) -> bool {
-        self.pause.is_some_and(|pause| pause.until > now && !pause.writes_only)
-    }
-
-    /// CLIENT UNPAUSE
-    pub(crate) fn unpause(&mut self, now: Time) {
-        self.pause = None;
+    /// Ends the pause of these keys, or all pauses. The sessions that another one holds will wait again.
+    pub(crate) fn unpause(&mut self, now: Time, keys: Option<&PausedKeys>) {
+        self.pauses.end(keys);
         for id in self.select(|session| session.blocked == Some(Blocked::Paused)) {
             self.block(id, Blocked::Paused, now);
         }
-    }
-
-    /// Until when CLIENT PAUSE holds a command. CLIENT UNPAUSE is never held. (In Redis it is, so no client can end a
-    /// pause of all commands.)
-    pub(crate) fn paused_until(
-        &self,
-        env: Env<'_>,
-        session: &Session,
-        spec: &CommandSpec,
-        args: &[Bytes],
-    ) -> Option<Time> {
-        let pause = self.pause.filter(|pause| pause.until > env.now.mono && spec.id != CommandId::ClientUnpause)?;
-        let multi = session.transaction.multi().filter(|_| spec.id == CommandId::Exec);
-        let writes = is_replicated(env, spec, args)
-            || multi.is_some_and(|multi| multi.commands().iter().any(|(spec, args)| is_replicated(env, spec, args)));
-        ((!pause.writes_only || writes) && !session.client.is_internal).then_some(pause.until)
-    }
-}
-
-/// Whether Redis may pass a command on to its replicas. CLIENT PAUSE WRITE holds those.
-fn is_replicated(env: Env<'_>, spec: &CommandSpec, args: &[Bytes]) -> bool {
-    match spec.parent.unwrap_or(spec.id) {
-        CommandId::Publish | CommandId::SPublish | CommandId::PfCount => true,
-        CommandId::Script => false,
-        CommandId::Eval | CommandId::EvalSha | CommandId::FCall => !env.node.declares_no_writes(spec.id, &args[1]),
-        _ => spec.writes(),
     }
 }

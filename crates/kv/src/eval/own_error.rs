@@ -93,6 +93,8 @@ own_errors! {
     ScriptChanges => "ERR the changes of the script are too large for one log entry; nothing was done",
     /// The number or the size of a script's calls about the server.
     ScriptQuestions => "ERR the script asks too much about the server",
+    /// A script writes a key under KV.PAUSE. It has not declared that key, or it would have waited.
+    PausedKey => "ERR writes to this key are paused (KV.PAUSE)",
     /// SCRIPT KILL or FUNCTION KILL. Redis kills no script that has written.
     ScriptKilled => "ERR Script killed by user with SCRIPT KILL... Its changes were dropped.",
 }

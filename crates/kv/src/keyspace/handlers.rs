@@ -2,7 +2,9 @@
 
 use dstore_resp::CommandId;
 
-use super::{administer, dump, expiry, feed, keys, object, random, rename, scan, sizes, sort, versions, waiting};
+use super::{
+    administer, dump, expiry, feed, keys, object, random, receipts, rename, scan, sizes, sort, versions, waiting,
+};
 use crate::eval::evaluation::Handler;
 
 /// The implementation of a command that is not about one type.
@@ -38,6 +40,7 @@ pub(crate) const fn handler(id: CommandId) -> Option<Handler> {
         CommandId::KvCas => versions::cas,
         CommandId::KvSetting => administer::setting,
         CommandId::KvUser => administer::user,
+        CommandId::KvReceipt => receipts::adopt,
         CommandId::KvWatch => feed::watch,
         CommandId::DbSize => keys::dbsize,
         CommandId::FlushDb => keys::flushdb,

@@ -1,7 +1,8 @@
 //! The receipts of KV.ONCE: how a request finds its receipt, gets one, and how expired ones are deleted.
 //!
 //! ```text
-//!  receipt  deadline ms (u64) | digest (u64) | reply ...                 one reply for a command, or one for each command of a MULTI
+//!  receipt  deadline ms (u64) | digest (u64) | [origin] | reply ...      one reply for a command, or one for each command of a MULTI
+//!  origin   ff ff ff ff | db (u8)                                        only if an export has moved it from that database
 //!  reply    length (u32) | RESP2 | length (u32) | RESP3                  the second length is 0 if both are equal
 //! ```
 //!
@@ -25,7 +26,10 @@ use crate::eval::change::{Change, Owner};
 use crate::eval::context::{Outcome, RangeState};
 use crate::eval::discard::{DISCARDED_TRANSACTION, is_described_failure};
 use crate::eval::error::{CorruptReason, ViewError};
+use crate::eval::evaluation::{Command, Evaluation};
 use crate::eval::meter::Meter;
+use crate::eval::number::parse_i64;
+use crate::eval::stop::Stop;
 use crate::eval::view::View;
 
 /// The largest reply that a receipt stores, in RESP2.
@@ -36,6 +40,11 @@ const KEY_BYTES_MAX: usize = 512;
 
 /// One sweep deletes receipts until their names have about this size.
 const SWEPT_BYTES_MAX: usize = 128 << 10;
+
+/// Precedes the database that a receipt's request has used in another cluster. No reply is that long.
+const ORIGIN_MARK: [u8; 4] = [0xFF; 4];
+/// The deadline and the digest.
+const HEADER_BYTES: usize = 16;
 
 const OTHER_REQUEST: &str = "ERR not executed: this id of KV.ONCE was used for another request on the same key";
 const REPLY_TOO_LARGE: &str = "ERR not executed: KV.ONCE stores replies of up to 1 MiB, and this one would be larger";
@@ -78,20 +87,23 @@ fn add_to_digest(digest: u64, db: u8, spec: &CommandSpec, args: &[Bytes]) -> u64
 
 /// The reply for a request that has a receipt: the stored one, or an error if that is of another request. None without a receipt.
 ///
+/// A digest includes the request's databases. `digest_in` computes it with another database in place of the receipt's.
+///
 /// # Errors
 /// If the view fails, or the meter has run out.
 pub fn replay_receipt(
     once: &Once,
     (is_multi, is_atomic): (bool, bool),
     version: ProtocolVersion,
+    digest_in: impl FnOnce(u8) -> u64,
     view: &dyn View,
     meter: &Meter<'_>,
 ) -> Result<Option<Reply>, ViewError> {
     let Some(stored) = view.get(&once.receipt_key)? else { return Ok(None) };
     meter.count_record(0)?;
     let corrupt = || ViewError::corrupt(&once.receipt_key, CorruptReason::Receipt);
-    let (digest, mut replies) = decode_receipt(stored, version).ok_or_else(corrupt)?;
-    if digest != once.digest {
+    let Receipt { digest, origin, mut replies } = decode_receipt(stored, version).ok_or_else(corrupt)?;
+    if digest != origin.map_or(once.digest, digest_in) {
         return Ok(Some(Reply::error(OTHER_REQUEST)));
     }
     meter.note_script(|calls| calls.replays += 1);
@@ -104,15 +116,28 @@ pub fn replay_receipt(
     Ok(if is_multi { Some(Reply::Array(replies)) } else { Some(replies.pop().unwrap_or(Reply::Null)) })
 }
 
-/// The digest of a receipt, and its replies in one protocol.
-fn decode_receipt(mut stored: Bytes, version: ProtocolVersion) -> Option<(u64, Vec<Reply>)> {
+/// A decoded receipt.
+struct Receipt {
+    digest: u64,
+    /// The database that it had when its request ran, if an export has moved it since.
+    origin: Option<u8>,
+    /// In one protocol.
+    replies: Vec<Reply>,
+}
+
+fn decode_receipt(mut stored: Bytes, version: ProtocolVersion) -> Option<Receipt> {
     let (_deadline_ms, digest) = (stored.try_get_u64().ok()?, stored.try_get_u64().ok()?);
+    let mut origin = None;
+    if stored.starts_with(&ORIGIN_MARK) {
+        stored.advance(ORIGIN_MARK.len());
+        origin = Some(stored.try_get_u8().ok()?);
+    }
     let mut replies = Vec::new();
     while !stored.is_empty() {
         let (resp2, resp3) = (take_piece(&mut stored)?, take_piece(&mut stored)?);
         replies.push(Reply::Encoded(if version == ProtocolVersion::Resp2 || resp3.is_empty() { resp2 } else { resp3 }));
     }
-    Some((digest, replies))
+    Some(Receipt { digest, origin, replies })
 }
 
 fn take_piece(stored: &mut Bytes) -> Option<Bytes> {
@@ -185,6 +210,32 @@ fn push_piece(record: &mut Vec<u8>, reply: &Reply, version: ProtocolVersion) -> 
     let len = (record.len() - start) as u32;
     record[start - size_of::<u32>()..start].copy_from_slice(&len.to_be_bytes());
     start..record.len()
+}
+
+/// `KV.RECEIPT key id user record db`: stores a receipt that another cluster has in the database `db`. Returns 1, or 0 if it has expired or
+/// one of that name exists.
+pub(crate) fn adopt(evaluation: &mut Evaluation<'_>, command: Command<'_>) -> Result<Reply, Stop> {
+    let invalid = || Stop::error("ERR invalid receipt");
+    let [_, name, id, user, record, from] = command.args else { return Err(invalid()) };
+    let from = parse_i64(from).and_then(|db| u8::try_from(db).ok()).ok_or_else(invalid)?;
+    let context = &evaluation.context;
+    if name.len() > KEY_BYTES_MAX || id.len() > usize::from(u8::MAX) || user.len() > context.limits.key_bytes_max {
+        return Err(invalid());
+    }
+    let key = receipt::encode_key(context.db, name, id, user);
+    let deadline_ms = IndexRecord::of_receipt(&key, record).ok_or_else(invalid)?.deadline_ms;
+    let Receipt { origin, .. } = decode_receipt(record.clone(), ProtocolVersion::Resp2).ok_or_else(invalid)?;
+    if deadline_ms <= evaluation.time_ms() || evaluation.view.get(&key)?.is_some() {
+        return Ok(Reply::Integer(0));
+    } else if let Some(refusal) = receipt_budget_refusal(context.state, context.limits) {
+        return Ok(refusal);
+    }
+    let (header, replies) = record.split_at(HEADER_BYTES);
+    let is_first_move = origin.is_none() && from != context.db;
+    let record =
+        if is_first_move { [header, &ORIGIN_MARK[..], &[from][..], replies].concat() } else { record.to_vec() };
+    evaluation.changes.push(Change::Sub { key, record: Some(record.into()) });
+    Ok(Reply::Integer(1))
 }
 
 /// The result of [`sweep_receipts`].

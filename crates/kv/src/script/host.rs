@@ -148,6 +148,11 @@ impl<'a, 'e: 'a> ScriptHost<'a, 'e> {
         if (spec.writes() || matches!(spec.id, CommandId::Publish | CommandId::SPublish)) && self.flags.no_writes {
             return error("ERR Write commands are not allowed from read-only scripts.");
         }
+        if spec.writes()
+            && self.options().is_some_and(|it| it.paused.iter().any(|keys| keys.concern(self.db, spec, args)))
+        {
+            return Err(Stop::from(OwnError::PausedKey));
+        }
         // A script that has already written may continue, so that its work is not left half done. But a write to one database
         // must not open another that is full.
         let state = self.evaluation.context.state;

@@ -35,6 +35,9 @@ pub(crate) struct Wanted {
     /// The term of the entry at `index`, or 0 if the client does not know it. None if the client does not ask for terms.
     #[prost(uint64, optional, tag = "6")]
     pub(crate) term: Option<u64>,
+    /// Whether the chunks may lack all but the receipts of KV.ONCE. A node of the last release sends everything.
+    #[prost(bool, tag = "7")]
+    pub(crate) only_receipts: bool,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, prost::Enumeration)]

@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use dstore_raft::{NodeId, Time};
-use dstore_range::{AppliedState, backup_spans_of};
+use dstore_range::{AppliedState, backup_spans_of, is_receipt_span};
 use dstore_storage::snapshot::Export;
 use dstore_storage::{Engine, RangeId};
 
@@ -83,7 +83,11 @@ impl FrozenRanges {
 
     /// Takes the source of a range's next chunk.
     pub(super) fn take(&mut self, wanted: &Wanted) -> Option<Export> {
-        self.get(wanted)?.export.take()
+        let mut export = self.get(wanted)?.export.take()?;
+        if wanted.only_receipts {
+            export.retain_spans(is_receipt_span);
+        }
+        Some(export)
     }
 
     pub(super) fn put_back(&mut self, wanted: &Wanted, export: Export) {

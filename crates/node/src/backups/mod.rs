@@ -82,7 +82,7 @@ impl Backups {
                 self.tell_interest(now, ranges, out);
                 numbers(&[ranges.me().0, session.client()])
             }
-            BackupStep::Read { node, connection, range, index } => {
+            BackupStep::Read { node, connection, range, index, only_receipts } => {
                 let wanted = Wanted {
                     kind: Kind::Position.into(),
                     range: range.0,
@@ -90,6 +90,7 @@ impl Backups {
                     node,
                     connection,
                     term: None,
+                    only_receipts,
                 };
                 return Ok(self.search(session, wanted, ranges, out));
             }

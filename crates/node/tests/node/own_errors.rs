@@ -5,8 +5,8 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use dstore_kv::{
-    Block, Caller, Cursors, DatabaseSet, Direction, Limits, Meter, Mode, Outcome, OwnError, RangeState, ScriptOptions,
-    Subscribers, View, ViewError, Visitor, describe_receipt,
+    Block, Caller, Cursors, DatabaseSet, Direction, Limits, Meter, Mode, Outcome, OwnError, PausedKeys, RangeState,
+    ScriptOptions, Subscribers, View, ViewError, Visitor, describe_receipt,
 };
 use dstore_node::NodeLimits;
 use dstore_range::eval::{Evaluator, Settings};
@@ -124,6 +124,7 @@ fn case_of(error: OwnError) -> Case {
             fails("lua local value = ('x'):rep(2^20) for key = 1, 80 do redis.pcall('SET', key, value) end")
         }
         OwnError::ScriptQuestions => fails("lua redis.pcall('INFO')"),
+        OwnError::PausedKey => fails("lua redis.pcall('SET', 'paused', 1)"),
         OwnError::ScriptKilled => fails("lua while true do end"),
     }
 }
@@ -145,7 +146,11 @@ fn script_of(case: &Case, error: OwnError) -> Command {
     let text =
         format!("redis.call('SET', 'new', 1) pcall(function() {statement} end) return redis.call('DEL', 'keep')");
     let mut script = command([vec!["EVAL".into(), text.into(), "0".into()], arguments].concat());
-    let caller = Caller::new(ScriptOptions { takes_questions: true, ..Default::default() }, &Subscribers::default());
+    let paused = Vec::from_iter(
+        (error == OwnError::PausedKey).then(|| PausedKeys { databases: Vec::new(), patterns: vec!["paused".into()] }),
+    );
+    let options = ScriptOptions { takes_questions: true, paused, ..Default::default() };
+    let caller = Caller::new(options, &Subscribers::default());
     if error == OwnError::ScriptKilled {
         caller.kill();
     }

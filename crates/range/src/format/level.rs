@@ -8,6 +8,7 @@
 //! level 21   eras of timestamps, by which the cluster's time is reset
 //!            dead spans in lists and streams; sequences in the claim orders of groups
 //!            deferred changes and logged locks, for large writes
+//!            marks on the sweep's operations; receipts that an export has moved to another database
 //! ```
 
 use bytes::Bytes;

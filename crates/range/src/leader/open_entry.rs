@@ -32,6 +32,8 @@ pub(super) struct OpenEntry {
     pub(super) untagged: usize,
     /// The positions of the operations that evict keys.
     pub(super) evictions: Vec<std::ops::Range<u64>>,
+    /// Which operations are the sweep's, as [the mark](dstore_storage::layout::local::swept_key) says. Empty without a mark.
+    pub(super) swept: Vec<u8>,
     pub(super) new_generations: NewGenerations,
     /// A database whose size record is among `ops`. Further changes of its size are written into that record when the entry is proposed.
     pub(super) sized_db: Option<u8>,

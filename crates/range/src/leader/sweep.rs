@@ -189,6 +189,7 @@ impl Sweeper {
             let expired = count_expired_keys(&sweep.effects);
             let messages = settings.state.shared.events.messages(&sweep.happened);
             if proposals.append_expiry_sweep(sweep.effects, messages, concurrency, context.replica)? {
+                proposals.mark_ops_as_swept(&settings.state.level, context.replica);
                 self.prefetches.reset_attempts();
                 self.has_backlog = sweep.more || behind_locks.is_some();
                 if std::mem::replace(&mut self.behind_locks, behind_locks).is_none() {

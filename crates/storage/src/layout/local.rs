@@ -29,6 +29,8 @@
 //!                                                   named like a transaction
 //! field 0x19 | node | incarnation | number          how far a transaction's deferred changes are in place (the node's format)
 //! field 0x1a | lock                                 the keys of a logged lock (the node's format)
+//! field 0x1b                                        which operations of the entry that wrote this record are the sweep's: a bit
+//!                                                   for each, the lowest first. Only readers of the log use it
 //! ```
 //!
 //! The expiry index has one record for each key with an expiry, written and removed together with the key's head
@@ -65,6 +67,7 @@ const FIELD_EVICTIONS: u8 = 0x13;
 const FIELD_DEFERRED: u8 = 0x18;
 const FIELD_PROGRESS: u8 = 0x19;
 const FIELD_LOCK: u8 = 0x1a;
+const FIELD_SWEPT: u8 = 0x1b;
 
 /// Added to the deadline of a receipt in the expiry index. Deadlines of keys are signed integers, so they are all lower.
 pub(super) const RECEIPT_DEADLINE_OFFSET: u64 = 1 << 63;
@@ -431,6 +434,29 @@ pub fn encode_evictions(positions: &[Range<u64>]) -> Bytes {
 pub fn decode_evictions(value: &[u8]) -> Vec<Range<u64>> {
     let (pairs, _) = value.as_chunks::<8>().0.as_chunks();
     pairs.iter().map(|&[start, end]| u64::from_be_bytes(start)..u64::from_be_bytes(end)).collect()
+}
+
+/// The key of the record by which an entry tells the sweep's operations from those of clients.
+pub fn swept_key(range: RangeId) -> Bytes {
+    Bytes::from(prefix(range, FIELD_SWEPT))
+}
+
+/// The value of a [`swept_key`] for an entry that begins with so many operations of the sweep.
+pub fn encode_swept(count: usize) -> Vec<u8> {
+    (0..count).step_by(8).map(|first| u8::MAX >> (8 - (count - first).min(8))).collect()
+}
+
+/// Whether the value of a [`swept_key`] names the operation at this position.
+#[inline]
+pub fn is_swept(value: &[u8], position: usize) -> bool {
+    value.get(position / 8).is_some_and(|bits| bits & (1 << (position % 8)) != 0)
+}
+
+/// Changes the value of a [`swept_key`], so that it no longer names the operation at this position.
+pub fn clear_swept(value: &mut [u8], position: usize) {
+    if let Some(bits) = value.get_mut(position / 8) {
+        *bits &= !(1 << (position % 8));
+    }
 }
 
 /// Encodes a key count.

@@ -232,6 +232,14 @@ pub fn spans_in(chunk: &[u8]) -> Result<Spans, ChunkError> {
         .map_err(|error| ChunkError::Malformed { number, what: error.to_string() })
 }
 
+/// The records of a chunk; none for the first and the last chunk of a snapshot.
+///
+/// # Errors
+/// The chunk is damaged or malformed.
+pub fn records_in(chunk: &[u8]) -> Result<Option<Records<'_>>, ChunkError> {
+    Ok(if let Body::Records(records) = parse(chunk)?.body { Some(records) } else { None })
+}
+
 fn parse_body(kind: u8, items: u32, body: &[u8]) -> Result<Body<'_>, String> {
     let counted = |found: usize| {
         if found == items as usize { Ok(()) } else { Err(format!("{items} items announced, {found} found")) }

@@ -1,5 +1,7 @@
 //! [`Export`]: the records in some spans as chunks, one at a time; [`Checksum`]: their checksum, in steps.
 
+use std::ops::Range;
+
 use bytes::Bytes;
 
 use super::chunk::{Builder, CHUNK_BYTES};
@@ -73,6 +75,15 @@ impl Export {
     /// Changes the maximum bytes of records per chunk from [`CHUNK_BYTES`]; a single larger record is still allowed.
     pub fn set_chunk_bytes(&mut self, bytes: usize) {
         self.chunk_bytes = bytes;
+    }
+
+    /// Leaves out the other spans. It has no effect once the first chunk has named them.
+    pub fn retain_spans(&mut self, is_wanted: impl Fn(&Range<Bytes>) -> bool) {
+        if self.number == 0
+            && let Ok(spans) = Spans::new(self.walk.spans.iter().filter(|span| is_wanted(span)).cloned().collect())
+        {
+            self.walk.spans = spans;
+        }
     }
 
     /// The frozen state, to read what must be sent with it, such as the applied position.

@@ -55,7 +55,7 @@ mod export;
 mod install;
 mod sum;
 
-pub use chunk::{CHUNK_BYTES, ChunkError, Records, spans_in};
+pub use chunk::{CHUNK_BYTES, ChunkError, Records, records_in, spans_in};
 pub use export::{Checksum, Export, checksum};
 pub use install::{Install, InstallError};
 pub use sum::SpanSum;

@@ -177,6 +177,9 @@ fn format_range_local_key(bytes: &[u8]) -> Option<String> {
     if bytes == local::evictions_key(id) {
         return Some(format!("the last evictions in range {id}"));
     }
+    if bytes == local::swept_key(id) {
+        return Some(format!("the last sweep in range {id}"));
+    }
     if bytes == local::exhausted_key(id) {
         return Some(format!("nothing to evict in range {id}"));
     }

@@ -18,6 +18,7 @@ mod isolation;
 mod large;
 mod memory;
 mod metadata_in_doubt;
+mod moving;
 mod once;
 mod outlasting;
 mod protocol;

@@ -1,8 +1,8 @@
 //! Logs the writes of background work: commands that another thread has evaluated, expiry and eviction.
 
 use bytes::Bytes;
-use dstore_kv::{Message, Outcome, ViewError};
-use dstore_storage::layout::{Stamp, local};
+use dstore_kv::{Message, Outcome, ViewError, WritableForms};
+use dstore_storage::layout::{Stamp, key, local};
 use dstore_storage::{Engine, WriteOp};
 use dstore_wire::{Now, Outgoing};
 
@@ -13,6 +13,9 @@ use crate::format::entry;
 use crate::job::Token;
 use crate::leader::open_entry::OpenEntry;
 use crate::replica::Replica;
+
+/// The first feature level whose entries mark the sweep's operations.
+const SWEEP_MARK_LEVEL: u32 = 21;
 
 impl Proposals {
     /// Adds the changes of a validated background write to a new log entry. `done_at` is the timestamp at which another thread evaluated
@@ -73,6 +76,28 @@ impl Proposals {
                 .extend(messages.into_iter().map(Outgoing::from));
         }
         Ok(fits)
+    }
+
+    /// Marks all operations of the open entry as the sweep's, so that an export can tell an expiry from a deletion. Commands may still join
+    /// the entry. Without a mark, readers take every operation for a client's.
+    pub(in crate::leader) fn mark_ops_as_swept(&mut self, level: &WritableForms, replica: &mut Replica<impl Engine>) {
+        let open = self.open.as_mut().expect("the sweep has opened an entry");
+        if !level.has(SWEEP_MARK_LEVEL) || !open.ops.iter().filter_map(WriteOp::key).any(|it| key::is_users(it)) {
+            return;
+        }
+        let swept = local::encode_swept(open.ops.len());
+        let op = WriteOp::Put { key: local::swept_key(replica.id()), value: swept.clone().into() };
+        if open.bytes + entry::encoded_len(&op) <= self.entry_bytes_max {
+            open.swept = swept;
+            self.append_effects(std::iter::once(op), 0, replica);
+        }
+    }
+
+    /// Writes the sweep's mark again, after a command's operation has taken the place of one that it named. Its size stays.
+    #[cold]
+    pub(super) fn rewrite_sweep_mark(&mut self, replica: &mut Replica<impl Engine>) {
+        let value = self.open.as_ref().expect("an operation was added").swept.clone().into();
+        self.append_effects(std::iter::once(WriteOp::Put { key: local::swept_key(replica.id()), value }), 0, replica);
     }
 
     /// Adds the deletions of expired receipts to the log entry being built. Validation need not hear of them: a request that has still seen

@@ -13,7 +13,7 @@ use std::ops::Range;
 
 use dstore_cache::Cached;
 use dstore_kv::{Arena, Change, Feeds, Indexer, Mode, Outcome, PriorData, SizeChange, ViewError};
-use dstore_storage::layout::{Stamp, key};
+use dstore_storage::layout::{Stamp, key, local};
 use dstore_storage::{Engine, EngineError, Position, Term, WriteOp};
 use dstore_transaction::messages::Id;
 use dstore_transaction::messages::batch::Writer;
@@ -491,6 +491,7 @@ impl Proposals {
         if open.ops.capacity() == 0 {
             open.ops.reserve((self.last_entry_ops + self.last_entry_ops / 4).min(RESERVED_OPS_MAX));
         }
+        let mut has_replaced_swept = false;
         for op in effects {
             let is_internal = !op.key().is_some_and(|key| key::is_users(key));
             if let Some(ownership) = self.shard.as_deref_mut() {
@@ -514,11 +515,18 @@ impl Proposals {
                 Some(place) => {
                     open.bytes -= entry::encoded_len(&open.ops[place]);
                     open.ops[place] = op;
+                    if local::is_swept(&open.swept, place) && !is_internal {
+                        local::clear_swept(&mut open.swept, place);
+                        has_replaced_swept = true;
+                    }
                 }
                 None => open.ops.push(op),
             }
         }
-        open
+        if has_replaced_swept {
+            self.rewrite_sweep_mark(replica);
+        }
+        self.open.as_mut().expect("the evaluation has opened an entry")
     }
 
     /// Reloads the key prefixes that have change feeds.

@@ -42,4 +42,5 @@ groups! {
     sketches,
     arrays,
     time_series,
+    moving,
 }

@@ -59,7 +59,7 @@ mod tests {
     use crate::commands::table::Row;
 
     /// Transfers of vector sets, time series and streams; administration and debugging; and the change feed, to which Redis has no counterpart.
-    const EXEMPT_COMMANDS: &str = "kv.vdump kv.vrestore kv.tsbackfill kv.tsdump kv.tsmerge kv.tsrestore kv.tsunlist kv.xmerge script function kv.setting kv.user kv.stamp kv.lastid pfdebug pfselftest kv.watch";
+    const EXEMPT_COMMANDS: &str = "kv.vdump kv.vrestore kv.tsbackfill kv.tsdump kv.tsmerge kv.tsrestore kv.tsunlist kv.xmerge kv.receipt script function kv.setting kv.user kv.stamp kv.lastid pfdebug pfselftest kv.watch";
 
     fn rows() -> Vec<Row> {
         [Suite::core(), Suite::modules()]
