@@ -148,8 +148,14 @@ pub(crate) fn report_uncopied_scripts_and_config(
         if let Some(value) = source.config_get(name)?
             && cluster.config_get(name)?.is_some_and(|ours| ours != value)
         {
+            // An import by SCAN asks the operator to turn these events on.
+            let note = if name == "notify-keyspace-events" {
+                ". It matters only if applications subscribe to events"
+            } else {
+                ""
+            };
             report.print_message(&format!(
-                "not copied: the setting {name}, which is \"{}\" at the source",
+                "not copied: the setting {name}, which is \"{}\" at the source{note}",
                 format_key_name(&value)
             ));
         }
