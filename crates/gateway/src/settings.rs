@@ -253,8 +253,7 @@ impl Settings {
         list.push((Shared::DATABASES, shared.databases.get().to_string()));
         list.push(("maxmemory-db", shared.database_quotas.to_string()));
         list.push(("order-by-key", shared.order_by_key.clone()));
-        list.extend(shared.list_search_settings());
-        list.extend(shared.time_series.list());
+        list.extend(shared.list_module_settings());
         list.extend(shared.tuning.list(&self.limits.commands));
         list.push((REQUEST_LIMIT, self.request_bytes_max().to_string()));
         let is_protected = shared.protected_mode.unwrap_or(self.info.protected_mode);

@@ -110,9 +110,9 @@ pub use search::indexer::{
     check_indexes,
 };
 pub use search::queries::answer_shard_request;
-pub use types::collection::members::{NamedMember, member_count, members_in_record};
+pub use types::collection::members::{NamedMember, members_in_record};
+pub use types::count_in_head;
 pub use types::removals::{ChangedRecords, RecordsBefore, Removal, each_removed_element};
 pub use types::string::commands::get_plain;
-pub use types::time_series::sample_count;
 
 pub use dstore_storage::Direction;

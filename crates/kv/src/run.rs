@@ -17,7 +17,7 @@ use crate::eval::value::Record;
 use crate::eval::view::View;
 use crate::keyspace::events;
 use crate::search::admission;
-use crate::types::time_series;
+use crate::types;
 
 /// Runs a command over a view that meters its reads. Its errors and panics are those of [`evaluate`](crate::evaluate).
 #[inline] // An outcome is large. Inlining avoids moving it from function to function.
@@ -41,7 +41,7 @@ pub(crate) fn run(
     let result = catch_unwind(AssertUnwindSafe(|| {
         let reply = evaluation.run_fused(handler, command, fused)?;
         admission::check_documents(&mut evaluation, command)?;
-        time_series::forget_removed(&mut evaluation).map(|()| reply)
+        types::finish_removals(&mut evaluation).map(|()| reply)
     }));
     let result = result.unwrap_or_else(|panic| match fused {
         [] => Err(after_panic(&*panic, command, evaluation.context.db)),

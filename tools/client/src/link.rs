@@ -18,6 +18,22 @@ const REPLY_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long a tool keeps retrying a command if the nodes are unreachable or have no leader. An election takes about a second.
 pub const RETRY_TIMEOUT: Duration = Duration::from_secs(15);
 
+/// The context of the last failure, when a command has been retried for too long.
+#[derive(Debug)]
+pub struct NoAnswer {
+    is_mutation: bool,
+}
+
+impl std::fmt::Display for NoAnswer {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str(if self.is_mutation {
+            "no answer; if the change has begun, it continues by itself"
+        } else {
+            "no answer"
+        })
+    }
+}
+
 /// A connection to one node of a cluster, which fails over to the next node.
 pub struct ClusterConnection {
     target: Target,
@@ -86,11 +102,7 @@ impl ClusterConnection {
             };
             self.disconnect();
             if Instant::now() >= until {
-                return Err(failure.context(if is_mutation {
-                    "no answer; if the change has begun, it continues by itself"
-                } else {
-                    "no answer"
-                }));
+                return Err(failure.context(NoAnswer { is_mutation }));
             }
             std::thread::sleep(RETRY_INTERVAL);
         }

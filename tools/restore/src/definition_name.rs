@@ -8,8 +8,7 @@ use std::os::unix::ffi::OsStringExt as _;
 use bytes::Bytes;
 use dstore_config::shell;
 use dstore_storage::layout::library::{self, Table, catalog};
-
-use crate::debug::describe::quote_truncated;
+use dstore_transfer::command::quote_truncated;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum DefinitionKind {

@@ -9,13 +9,14 @@ use std::ops::Range;
 
 use anyhow::Context;
 use bytes::Bytes;
-use dstore_rdb::{ArrayReader, Element, Event, FileReader, Kind, REDIS_VERSION_MAX, RdbError, VectorSetReader};
+use dstore_rdb::{ArrayReader, Element, Event, FileReader, Kind, RdbError, VectorSetReader};
 use dstore_resp::Reply;
 use dstore_resp_client::reply::{parse_integer, parse_string, parse_strings, unexpected_reply_error};
 use dstore_resp_client::{Client, Connection, Unusable, is_permanent_error_reply, is_redirect, source_time_ms};
 
 use crate::command::Key;
 use crate::digest::Digest;
+use crate::encoded::rdb_version_for_type;
 use crate::module_value;
 use crate::pages::PageReader;
 use crate::types::array::ArrayDecoder;
@@ -201,20 +202,6 @@ impl KeyDigest {
             }
             _ => (!has_same_deadline).then_some("another time of expiry"),
         }
-    }
-}
-
-/// Chooses the RDB version with which to decode a DUMP payload, from the payload's type byte. A streaming decoder cannot use the real
-/// version, which comes only at the end of the payload.
-pub(crate) fn rdb_version_for_type(type_number: u8) -> u16 {
-    match type_number {
-        // Only Valkey (RDB version 80) writes type 22, a hash with field expiry.
-        22 => 80,
-        // Valkey's path hash. In Redis, only the release candidates of 7.4 wrote this type.
-        23 => 81,
-        // Nodes of the previous release restore no later version than that of Redis 8.8.
-        ..=28 => 14,
-        _ => REDIS_VERSION_MAX,
     }
 }
 

@@ -2,15 +2,42 @@
 
 use bytes::Bytes;
 use dstore_rdb::VectorSetReader;
-use dstore_resp::CommandSpec;
+use dstore_resp::{Categories, CommandFlags, CommandSpec, Group};
 use dstore_resp_client::reply::parse_number;
 
 use crate::command::{Command, equals_any_ignore_case};
 
 /// What an import says if keys may have changed silently, and it cannot compare them.
 pub const SILENT_CHANGES_MESSAGE: &str = "without a comparison, vectors that VADD has replaced may be outdated";
-/// The name under which INFO commandstats of Redis 6 counts a container command that writes. The command table marks only its subcommands.
-pub const WRITING_CONTAINER: &str = "xgroup";
+
+/// What is known of a write that INFO commandstats has counted.
+pub struct CountedWrite {
+    /// Whether each of its changes causes a keyspace event.
+    pub has_events: bool,
+    /// Whether it belongs to a module or is unknown. It may not even count as a change then.
+    pub is_foreign: bool,
+    /// Whether it changes [links](crate::links), which no comparison sees.
+    pub changes_links: bool,
+}
+
+impl CountedWrite {
+    /// Looks up a name such as `xgroup|create`. None if the command does not write.
+    pub fn named(name: &str) -> Option<CountedWrite> {
+        let container = name.split('|').next().unwrap_or_default();
+        let spec = CommandSpec::lookup_full(name.as_bytes()).or_else(|| CommandSpec::lookup(container.as_bytes()));
+        let writes = spec.is_none_or(|spec| spec.flags.has(CommandFlags::WRITE)) && name != "psync";
+        let core = spec.filter(|spec| spec.module().is_none() && !spec.categories().has(Categories::ARRAY));
+        let is_silent = |spec: &CommandSpec| {
+            matches!(spec.group, Group::Stream | Group::Server | Group::Scripting | Group::Cluster)
+        };
+        // Before Redis 7, subcommands are counted under their container.
+        (writes || name == "xgroup").then(|| CountedWrite {
+            has_events: core.is_some_and(|spec| !is_silent(spec)) || ["xadd", "xdel", "xtrim"].contains(&name),
+            is_foreign: core.is_none(),
+            changes_links: ["ts.createrule", "ts.deleterule"].contains(&name),
+        })
+    }
+}
 
 impl Command {
     /// Whether it writes a key that Redis may also change without replicating that: a VADD that replaces an element is not replicated.

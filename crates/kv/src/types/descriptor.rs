@@ -4,6 +4,7 @@
 
 use bytes::Bytes;
 use dstore_rdb::{Element, StreamExtras};
+use dstore_storage::layout::head::Head;
 
 use crate::eval::evaluation::{Evaluation, Slot};
 use crate::eval::size::RECORD_OVERHEAD_BYTES;
@@ -23,6 +24,8 @@ type Dump = fn(&Evaluation<'_>, Record, &[u8]) -> Result<Option<Vec<u8>>, Stop>;
 type Restore = fn(&mut Evaluation<'_>, Slot, Dumped<'_>, Option<u64>) -> Result<(), Stop>;
 type EachElement = fn(&Evaluation<'_>, &[u8], &mut Sink<'_>) -> Result<Option<StreamExtras>, Stop>;
 type EachSortable = fn(&Evaluation<'_>, &[u8], &mut SortSink<'_>) -> Result<(), Stop>;
+type CountInHead = fn(&Head, &[u8]) -> Option<u64>;
+type AfterRemoval = fn(&mut Evaluation<'_>, &Bytes) -> Result<(), Stop>;
 
 /// The generic operations of one type.
 pub(crate) struct Descriptor {
@@ -40,6 +43,11 @@ pub(crate) struct Descriptor {
     pub(crate) each_element: Option<EachElement>,
     /// Visits the elements that SORT orders. None if SORT refuses the type.
     pub(crate) each_sortable: Option<EachSortable>,
+    /// Reads the number of elements from a head and the bytes behind it, if these have it.
+    pub(crate) count_in_head: Option<CountInHead>,
+    /// Runs after a command that has deleted a value, or replaced it by one of another type. It gets the storage key, which still shows the
+    /// old value in the evaluation's view.
+    pub(crate) after_removal: Option<AfterRemoval>,
 }
 
 /// Estimates the size of a member table with `members` members, from `samples` of them.

@@ -31,10 +31,12 @@ mod vector_set;
 pub(crate) mod zset;
 
 use dstore_resp::CommandId;
-use dstore_storage::layout::head::Kind;
+use dstore_storage::layout::head::{Head, Kind};
 
 use self::descriptor::Descriptor;
-use crate::eval::evaluation::Handler;
+use crate::eval::change::Change;
+use crate::eval::evaluation::{Evaluation, Handler};
+use crate::eval::stop::Stop;
 
 /// Makes both lookups from one row for each type. Handlers are no field of [`Descriptor`], because their table is filled at compile time, where a
 /// function pointer cannot be called.
@@ -74,4 +76,24 @@ types! {
     TDigest => t_digest,
     Array => array,
     TimeSeries => time_series,
+}
+
+/// The number of elements of a value, if its head has it: the members of a large collection, or the samples of a time series.
+pub fn count_in_head(head: &Head, behind_head: &[u8]) -> Option<u64> {
+    descriptor_of(head.kind).count_in_head?(head, behind_head)
+}
+
+/// Runs [`Descriptor::after_removal`] for each value that a command has deleted, or replaced by one of another type.
+#[inline]
+pub(crate) fn finish_removals(evaluation: &mut Evaluation<'_>) -> Result<(), Stop> {
+    for at in 0..evaluation.changes.len() {
+        if let Change::Key { key, record, was: Some(was) } = &evaluation.changes[at]
+            && let Some(after_removal) = descriptor_of(was.kind).after_removal
+            && !record.as_ref().is_some_and(|record| Head::decode(record).is_ok_and(|head| head.kind == was.kind))
+        {
+            let data_key = key.clone();
+            after_removal(evaluation, &data_key)?;
+        }
+    }
+    Ok(())
 }

@@ -18,6 +18,7 @@ use dstore_config::random;
 use dstore_config::terminal::say;
 use dstore_load::{Target, run_load};
 use dstore_resp::encode_request;
+use dstore_resp_client::has_error_code;
 use signal_hook::consts::{SIGINT, SIGTERM};
 use signal_hook::flag;
 
@@ -166,7 +167,7 @@ impl Bench {
         for address in named {
             match ping(address) {
                 Ok(_) => addresses.push(address.to_owned()),
-                Err(error) if format!("{error:#}").starts_with("NOAUTH") => {
+                Err(error) if has_error_code(&error, "NOAUTH") => {
                     bail!("{address} wants a password: give --password-file FILE")
                 }
                 Err(_) if finds_one => {}

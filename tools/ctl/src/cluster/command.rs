@@ -11,7 +11,7 @@ use bytes::Bytes;
 use clap::builder::{OsStringValueParser, TypedValueParser};
 use clap::{Args, Subcommand};
 use dstore_client::access::ConnectArgs;
-use dstore_client::link::ClusterConnection;
+use dstore_client::link::{ClusterConnection, NoAnswer};
 use dstore_client::outcome::Outcome;
 use dstore_client::status::RecoveryAdvice;
 use dstore_config::Period;
@@ -562,7 +562,7 @@ impl RecoverRanges {
 
     /// Prints the command with the cluster's secret, if the request has failed because no node can check a user's rights.
     fn suggest_secret(&self, error: &anyhow::Error) {
-        if !error.to_string().starts_with("no answer") {
+        if !error.is::<NoAnswer>() {
             return;
         }
         say("Without a quorum the nodes cannot check a user's rights, so a recovery needs --cluster-secret-file.\n");

@@ -1,10 +1,8 @@
 //! [`WriteCounters`]: what INFO tells of the writes that a source has accepted. Without a replication stream, only this shows that a source
 //! has stayed unwritten, or was written only in ways that keyspace events show.
 
-use dstore_resp::{Categories, CommandFlags, CommandSpec, Group};
 use dstore_resp_client::{Connection, info_field};
-use dstore_transfer::links::LINKING_COMMANDS;
-use dstore_transfer::replicated::WRITING_CONTAINER;
+use dstore_transfer::replicated::CountedWrite;
 
 /// The counters of one server at one moment. They mean something only in comparison with earlier ones.
 #[derive(Clone, Debug, Default, PartialEq)]
@@ -51,23 +49,14 @@ impl WriteCounters {
     }
 
     fn count(&mut self, name: &str, calls: u64) {
-        let container = name.split('|').next().unwrap_or_default();
-        let spec = CommandSpec::lookup_full(name.as_bytes()).or_else(|| CommandSpec::lookup(container.as_bytes()));
-        let writes = spec.is_none_or(|spec| spec.flags.has(CommandFlags::WRITE)) && name != "psync";
-        // Before Redis 7, subcommands are counted under their container.
-        if !writes && name != WRITING_CONTAINER {
+        let Some(write) = CountedWrite::named(name) else {
             self.silent_calls += if name == "config|set" { calls } else { 0 };
             return;
-        }
-        let core = spec.filter(|spec| spec.module().is_none() && !spec.categories().has(Categories::ARRAY));
-        let is_silent = |spec: &CommandSpec| {
-            matches!(spec.group, Group::Stream | Group::Server | Group::Scripting | Group::Cluster)
         };
-        let has_events = core.is_some_and(|spec| !is_silent(spec)) || ["xadd", "xdel", "xtrim"].contains(&name);
         self.calls += calls;
-        self.silent_calls += if has_events { 0 } else { calls };
-        self.foreign_calls += if core.is_some() { 0 } else { calls };
-        self.rule_calls += if LINKING_COMMANDS.contains(&name) { calls } else { 0 };
+        self.silent_calls += if write.has_events { 0 } else { calls };
+        self.foreign_calls += if write.is_foreign { calls } else { 0 };
+        self.rule_calls += if write.changes_links { calls } else { 0 };
     }
 
     /// Whether nothing was written since `earlier`. A call alone is no write, because a BRPOP that times out counts as one.

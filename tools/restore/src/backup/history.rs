@@ -11,10 +11,11 @@ use clap::Args;
 use dstore_backup::{KeyChange, KeyHistoryItem, KeyState, Period, RemovalCause, Store};
 use dstore_client::outcome::Outcome;
 use dstore_config::terminal::say;
-use dstore_kv::{member_count, sample_count};
+use dstore_kv::count_in_head;
 use dstore_storage::date::time;
 use dstore_transfer::ValueType;
 use dstore_transfer::command::Key;
+use dstore_transfer::command::quote_truncated;
 use dstore_transfer::links::SELECT_BOTH_ADVICE;
 use indicatif::HumanCount;
 
@@ -24,7 +25,6 @@ use self::value::KeyVersions;
 use super::timeline::{
     ArchiveSelection, PlaceAndKey, describe_gap, describe_searched_period, escape_glob, show_archive_read_progress,
 };
-use crate::debug::describe::quote_truncated;
 use crate::progress::ProgressLine;
 use crate::restore::TimestampCutoff;
 
@@ -168,7 +168,7 @@ fn describe_change(change: &KeyChange) -> String {
         (written, removed) => format!("; records: {} written, {} removed", HumanCount(written), HumanCount(removed)),
     };
     // Show the member count too: several members share a storage record, so removing a member may remove no record.
-    let count = |KeyState { head, value }: &KeyState| member_count(head, value).or_else(|| sample_count(head, value));
+    let count = |KeyState { head, value }: &KeyState| count_in_head(head, value);
     let noun = ValueType::of(after.head.kind).element_noun;
     let members = match [before, Some(after)].map(|state| count(state?)) {
         [Some(old), Some(new)] if old != new => format!("; {noun}: from {} to {}", HumanCount(old), HumanCount(new)),

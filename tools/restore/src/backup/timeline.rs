@@ -13,13 +13,13 @@ use dstore_config::shell;
 use dstore_config::terminal::say;
 use dstore_storage::date::time;
 use dstore_storage::layout::Stamp;
+use dstore_transfer::command::quote_truncated;
 use indicatif::HumanCount;
 
 use crate::archive_access::{ArchiveAccess, archived_by_ms};
 use crate::archive_losses::{ArchiveEnd, ArchiveLosses};
 use crate::archive_wait::{STALE_ARCHIVE_MS, local_time_ms, wait_for_time};
 use crate::cluster_choice::{ClusterArg, ClusterChoice};
-use crate::debug::describe::quote_truncated;
 use crate::definition_name::{DefinitionKind, DefinitionName};
 use crate::progress::ProgressLine;
 use crate::restore::TimestampCutoff;

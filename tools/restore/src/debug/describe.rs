@@ -9,6 +9,7 @@ use dstore_storage::date::time;
 use dstore_storage::layout::head::Head;
 use dstore_storage::layout::{Generation, Stamp, chunk, collection, index, key, local, receipt, system};
 use dstore_storage::{Bytes, RangeId, WriteOp};
+use dstore_transfer::command::quote_truncated;
 
 /// The maximum number of bytes shown of a value, unless the user asks for whole values.
 pub(crate) const VALUE_BYTES_SHOWN_MAX: usize = 48;
@@ -55,14 +56,6 @@ pub(crate) fn format_raft_members(members: &Configuration) -> String {
         }
     }
     text
-}
-
-/// Quotes and escapes bytes, and truncates them to `bytes_max`.
-pub(crate) fn quote_truncated(bytes: &[u8], bytes_max: usize) -> String {
-    match bytes.get(..bytes_max).filter(|_| bytes.len() > bytes_max) {
-        Some(start) => format!("\"{}\"... ({} bytes)", start.escape_ascii(), bytes.len()),
-        None => format!("\"{}\"", bytes.escape_ascii()),
-    }
 }
 
 /// Formats a hybrid timestamp as its physical time and its logical counter.

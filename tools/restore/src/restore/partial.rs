@@ -10,6 +10,7 @@ use dstore_node::METADATA_RANGE;
 use dstore_storage::RangeId;
 use dstore_storage::date::time;
 use dstore_storage::layout::{Stamp, tag};
+use dstore_transfer::command::quote_truncated;
 
 use super::RestoreError;
 use super::merge::MultiRangeRestore;
@@ -84,7 +85,7 @@ pub(crate) fn describe_restore_inconsistency(
 fn format_range_bound(key: &[u8]) -> String {
     match key {
         [tag::USER] => "the start".to_owned(),
-        [tag::USER, db, name @ ..] => format!("db{db} {}", describe::quote_truncated(name, usize::MAX)),
+        [tag::USER, db, name @ ..] => format!("db{db} {}", quote_truncated(name, usize::MAX)),
         _ => "the end".to_owned(),
     }
 }

@@ -11,10 +11,10 @@ use dstore_resp_client::Target;
 use dstore_storage::layout::library::{self, Table};
 use dstore_storage::{Direction, Reader};
 use dstore_storage_rocksdb::RocksEngine;
+use dstore_transfer::command::quote_truncated;
 
 use super::old_state::KeyspaceAtCutoff;
 use super::scope::UndoKeyFilter;
-use crate::debug::describe::quote_truncated;
 use crate::definition_name::{DefinitionKind, DefinitionName};
 use crate::restore::{OfflineView, SearchDefinitions};
 use crate::undo::revert::{Definition, DefinitionContent, DefinitionState, DefinitionWriter, UndoOptions};
@@ -70,7 +70,7 @@ fn read_table(engine: &RocksEngine, table: Table) -> anyhow::Result<Vec<(Bytes, 
 fn read_settings(engine: &RocksEngine) -> anyhow::Result<Vec<(&'static str, String)>> {
     let shared = Shared::read(&Shared::default(), &OfflineView(engine))?;
     let mut settings = shared.tuning.list(&Limits::default());
-    settings.extend(shared.list().into_iter().chain(shared.list_search_settings()).chain(shared.time_series.list()));
+    settings.extend(shared.list().into_iter().chain(shared.list_module_settings()));
     settings.push((Shared::DATABASES, shared.databases.get().to_string()));
     settings.push(("maxmemory-db", shared.database_quotas.to_string()));
     settings.push(("order-by-key", shared.order_by_key.clone()));

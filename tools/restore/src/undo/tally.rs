@@ -4,13 +4,13 @@
 use dstore_client::outcome::Outcome;
 use dstore_config::terminal::say;
 use dstore_import::CappedListing;
+use dstore_transfer::command::quote_truncated;
 use dstore_transfer::links::{BACKFILLED_LABEL, OTHER_OPTIONS_LABEL, OTHER_OPTIONS_LOSS};
 use dstore_transfer::merge::MADE_PENDING_LABEL;
 use indicatif::HumanCount;
 
 use super::SKIP_CHANGED;
 use super::next_step::Leftovers;
-use crate::debug::describe::quote_truncated;
 use crate::progress::ProgressLine;
 use crate::undo::revert::{KeyOutcome, MergeCounts};
 

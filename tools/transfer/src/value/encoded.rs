@@ -7,12 +7,11 @@ use std::path::Path;
 
 use anyhow::{bail, ensure};
 use dstore_rdb::{
-    ArrayReader, Element, Event, FileReader, Kind, ModuleName, ModuleParts, RdbError, StreamPart, VectorSetReader,
-    seal_payload,
+    ArrayReader, Element, Event, FileReader, Kind, ModuleName, ModuleParts, REDIS_VERSION_MAX, RdbError, StreamPart,
+    VectorSetReader, seal_payload,
 };
 
 use crate::command::Key;
-use crate::compare::rdb_version_for_type;
 use crate::module_value::{decode, starts_supported_module_value};
 use crate::pieces::{CommandBuilder, CommandSink};
 use crate::types::{array, vector_set};
@@ -91,6 +90,20 @@ impl ValueForm {
             ValueForm::Pieces | ValueForm::Empty => Ok(()),
             ValueForm::Refused(why) => bail!(why),
         }
+    }
+}
+
+/// Chooses the RDB version with which to decode a DUMP payload, from the payload's type byte. A streaming decoder cannot use the real
+/// version, which comes only at the end of the payload.
+pub(crate) fn rdb_version_for_type(type_number: u8) -> u16 {
+    match type_number {
+        // Only Valkey (RDB version 80) writes type 22, a hash with field expiry.
+        22 => 80,
+        // Valkey's path hash. In Redis, only the release candidates of 7.4 wrote this type.
+        23 => 81,
+        // Nodes of the previous release restore no later version than that of Redis 8.8.
+        ..=28 => 14,
+        _ => REDIS_VERSION_MAX,
     }
 }
 

@@ -16,8 +16,6 @@ pub const UNSELECTED_SOURCE_MESSAGE: &str =
     "a rule fills a selected series from one that is not selected, so it may lack samples. Select both";
 /// What an import by SCAN says if the source has changed links meanwhile.
 pub const CHANGED_LINKS_MESSAGE: &str = "rules of time series have changed during the import, and may be outdated";
-/// The names under which INFO commandstats counts the commands that change links.
-pub const LINKING_COMMANDS: [&str; 2] = ["ts.createrule", "ts.deleterule"];
 /// What a history says before the command that undoes a loss.
 pub const SELECT_BOTH_ADVICE: &str =
     "if this time series has a rule or gets its samples from one, let --match include both series of that rule";

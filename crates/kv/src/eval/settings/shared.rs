@@ -231,6 +231,11 @@ impl Shared {
         SEARCH_SETTINGS.iter().map(|setting| (setting.name, self.search_setting(setting.name).to_owned()))
     }
 
+    /// The settings of all modules with their values, for CONFIG GET.
+    pub fn list_module_settings(&self) -> impl Iterator<Item = (&'static str, String)> {
+        self.list_search_settings().chain(self.time_series.list())
+    }
+
     /// The basic settings with their values, for CONFIG GET.
     pub fn list(&self) -> [(&'static str, String); 5] {
         [

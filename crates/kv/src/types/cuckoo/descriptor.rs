@@ -17,4 +17,6 @@ pub(crate) const DESCRIPTOR: Descriptor = Descriptor {
     restore: restore_filter,
     each_element: None,
     each_sortable: None,
+    count_in_head: None,
+    after_removal: None,
 };

@@ -9,6 +9,7 @@ use crate::eval::deadline::check_absolute;
 use crate::eval::errors;
 use crate::eval::evaluation::{Evaluation, Slot};
 use crate::eval::stop::Stop;
+use crate::types::collection::members::member_count;
 use crate::types::descriptor::{Descriptor, Sink, sampled_member_bytes};
 use crate::types::payload::{Dumped, Payload, refuse, refuse_empty};
 
@@ -24,6 +25,8 @@ pub(crate) const DESCRIPTOR: Descriptor = Descriptor {
         each_field(evaluation, &Hash::open(evaluation, key)?, sink).map(|()| None)
     }),
     each_sortable: None,
+    count_in_head: Some(member_count),
+    after_removal: None,
 };
 
 /// None if all fields have expired: such a hash is not there any more, and has no payload.

@@ -21,6 +21,8 @@ pub(crate) const DESCRIPTOR: Descriptor = Descriptor {
     restore,
     each_element: Some(|evaluation, key, sink| each_item(&List::open(evaluation, key)?, sink).map(|()| None)),
     each_sortable: Some(each_sortable),
+    count_in_head: None,
+    after_removal: None,
 };
 
 fn dump(evaluation: &Evaluation<'_>, _: Record, key: &[u8]) -> Result<Option<Vec<u8>>, Stop> {

@@ -10,6 +10,7 @@ use crate::eval::errors;
 use crate::eval::evaluation::{Evaluation, Slot};
 use crate::eval::stop::Stop;
 use crate::eval::value::Record;
+use crate::types::collection::members::member_count;
 use crate::types::descriptor::{Descriptor, Sink, SortSink, sampled_member_bytes};
 use crate::types::payload::{Dumped, Payload, refuse, refuse_empty};
 
@@ -23,6 +24,8 @@ pub(crate) const DESCRIPTOR: Descriptor = Descriptor {
     restore,
     each_element: Some(|evaluation, key, sink| each_member(&Set::open(evaluation, key)?, sink).map(|()| None)),
     each_sortable: Some(each_sortable),
+    count_in_head: Some(member_count),
+    after_removal: None,
 };
 
 fn dump(evaluation: &Evaluation<'_>, _: Record, key: &[u8]) -> Result<Option<Vec<u8>>, Stop> {

@@ -19,6 +19,8 @@ pub(crate) const DESCRIPTOR: Descriptor = Descriptor {
     restore,
     each_element: Some(each_element),
     each_sortable: None,
+    count_in_head: None,
+    after_removal: None,
 };
 
 fn dump(evaluation: &Evaluation<'_>, _: Record, key: &[u8]) -> Result<Option<Vec<u8>>, Stop> {

@@ -15,6 +15,8 @@ pub(crate) const DESCRIPTOR: Descriptor = Descriptor {
     restore,
     each_element: None,
     each_sortable: None,
+    count_in_head: None,
+    after_removal: None,
 };
 
 fn restore(

@@ -8,6 +8,7 @@ use dstore_storage::Direction;
 
 use super::labels::Labels;
 use super::samples::ALL_TIMES;
+use super::stored_times::sample_count;
 use super::transfer::name_of;
 use super::{Series, index};
 use crate::eval::evaluation::{Evaluation, ReplyRoom, Slot};
@@ -30,6 +31,8 @@ pub(crate) const DESCRIPTOR: Descriptor = Descriptor {
     restore,
     each_element: None,
     each_sortable: None,
+    count_in_head: Some(sample_count),
+    after_removal: Some(index::forget),
 };
 
 /// The size of the records below the head.

@@ -18,14 +18,13 @@ use std::ops::{Bound, ControlFlow};
 use bytes::Bytes;
 use dstore_resp::Reply;
 use dstore_storage::Direction;
-use dstore_storage::layout::head::{Head, Kind};
+use dstore_storage::layout::head::Kind;
 use dstore_storage::layout::{collection, key};
 use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 
 use super::Series;
 use super::header::Header;
 use super::labels::{Filter, Labels, Matcher};
-use crate::eval::change::Change;
 use crate::eval::error::ViewError;
 use crate::eval::evaluation::{Command, Evaluation, Slot};
 use crate::eval::need::Need;
@@ -168,29 +167,11 @@ pub(super) fn unlist(evaluation: &mut Evaluation<'_>, command: Command<'_>) -> R
     Ok(Reply::OK)
 }
 
-/// Removes the series from the index that a command has deleted, or replaced by another type.
-#[inline]
-pub(crate) fn forget_removed(evaluation: &mut Evaluation<'_>) -> Result<(), Stop> {
-    let was_series =
-        |change: &Change| matches!(change, Change::Key { was: Some(was), .. } if was.kind == Kind::TimeSeries);
-    if evaluation.changes.iter().any(was_series) { forget_each(evaluation) } else { Ok(()) }
-}
-
-#[inline(never)]
-fn forget_each(evaluation: &mut Evaluation<'_>) -> Result<(), Stop> {
-    for at in 0..evaluation.changes.len() {
-        let Change::Key { key, record, was: Some(Head { kind: Kind::TimeSeries, .. }) } = &evaluation.changes[at]
-        else {
-            continue;
-        };
-        if record.as_ref().is_some_and(|record| Head::decode(record).is_ok_and(|head| head.kind == Kind::TimeSeries)) {
-            continue;
-        }
-        let data_key = key.clone();
-        evaluation.view.announce(Need::Values);
-        if Record::get(evaluation.view, &data_key)?.is_some_and(|record| has_labels(&record)) {
-            list(evaluation, &data_key, &Labels::default())?;
-        }
+/// Removes a series from the index, after a command has deleted it or replaced it by another type.
+pub(super) fn forget(evaluation: &mut Evaluation<'_>, data_key: &Bytes) -> Result<(), Stop> {
+    evaluation.view.announce(Need::Values);
+    if Record::get(evaluation.view, data_key)?.is_some_and(|record| has_labels(&record)) {
+        list(evaluation, data_key, &Labels::default())?;
     }
     Ok(())
 }

@@ -34,10 +34,8 @@ use dstore_rdb::{CompactionRule, SeriesOptions};
 use dstore_storage::layout::head::{Head, Kind};
 
 use self::header::Header;
-pub(crate) use self::index::forget_removed;
 use self::labels::Labels;
 use self::samples::Samples;
-pub use self::stored_times::sample_count;
 pub(crate) use self::stored_times::times_in_record;
 pub(crate) use self::transfer::{Links, transfer};
 use crate::eval::evaluation::{Evaluation, Slot};

@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use dstore_storage::layout::collection;
-use dstore_storage::layout::head::{Head, Kind};
+use dstore_storage::layout::head::Head;
 
 use super::header::Header;
 use super::samples::{StoredChunk, head_samples};
@@ -19,11 +19,8 @@ pub(crate) fn times_in_record(sub: &[u8], record: &Bytes) -> Option<Vec<u64>> {
     Some(StoredChunk::decode(last_ms, record)?.samples().map(|sample| sample.time_ms).collect())
 }
 
-/// The number of samples that a time series stores, with those beyond its retention that are not removed yet. None for other types.
-pub fn sample_count(head: &Head, mut behind_head: &[u8]) -> Option<u64> {
-    if head.kind != Kind::TimeSeries {
-        return None;
-    }
+/// The number of samples that a time series stores, with those beyond its retention that are not removed yet.
+pub(super) fn sample_count(_: &Head, mut behind_head: &[u8]) -> Option<u64> {
     Header::decode(&mut behind_head)?;
     head_samples(behind_head).map(|(older, newest)| older + newest.count)
 }

@@ -18,6 +18,8 @@ pub(crate) const DESCRIPTOR: Descriptor = Descriptor {
     restore,
     each_element: None,
     each_sortable: None,
+    count_in_head: None,
+    after_removal: None,
 };
 
 fn dump(evaluation: &Evaluation<'_>, key: &[u8]) -> Result<Vec<u8>, Stop> {

@@ -13,4 +13,6 @@ pub(crate) const DESCRIPTOR: Descriptor = Descriptor {
     restore: |evaluation, slot, dumped, expires_at_ms| dump::restore(evaluation, slot, dumped.bytes, expires_at_ms),
     each_element: None,
     each_sortable: None,
+    count_in_head: None,
+    after_removal: None,
 };

@@ -35,7 +35,7 @@ pub(super) fn expiry_stamp(change: &KeyChange) -> Option<Stamp> {
 
 fn size_of_value(state: &KeyState, value: &ListedValue<'_>) -> u64 {
     // A value whose elements are not listed also exists without any.
-    value.size().unwrap_or_else(|| 1 + dstore_kv::sample_count(&state.head, &state.value).unwrap_or(0))
+    value.size().unwrap_or_else(|| 1 + dstore_kv::count_in_head(&state.head, &state.value).unwrap_or(0))
 }
 
 impl LossFinder {

@@ -1,6 +1,6 @@
 //! Reads the name of a key back from the form in which the tools print it.
 
-/// Reverses [`quote_truncated`](crate::debug::describe::quote_truncated); the quotes are optional. `None` if `text` has a backslash
+/// Reverses [`quote_truncated`](dstore_transfer::command::quote_truncated); the quotes are optional. `None` if `text` has a backslash
 /// that begins no escape.
 pub(super) fn unquote(text: &[u8]) -> Option<Vec<u8>> {
     let text = text.strip_prefix(b"\"").and_then(|rest| rest.strip_suffix(b"\"")).unwrap_or(text);
@@ -28,7 +28,7 @@ pub(super) fn unquote(text: &[u8]) -> Option<Vec<u8>> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::debug::describe::quote_truncated;
+    use dstore_transfer::command::quote_truncated;
 
     #[test]
     fn every_printed_name_is_read_back() {

@@ -45,7 +45,7 @@ pub(crate) fn has_layout(kind: Kind, behind_head: &[u8]) -> bool {
 }
 
 /// The number of members of a large hash, set or sorted set. Each of them has it as its first own field.
-pub fn member_count(head: &Head, behind_head: &[u8]) -> Option<u64> {
+pub(crate) fn member_count(head: &Head, behind_head: &[u8]) -> Option<u64> {
     let generation = head.generation.filter(|_| has_members(head.kind))?;
     Layout::decode(generation, behind_head)?.2.try_get_u64().ok()
 }

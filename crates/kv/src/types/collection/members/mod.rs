@@ -46,7 +46,7 @@ use smallvec::SmallVec;
 pub(crate) use self::build::Builder;
 use self::layout::Layout;
 pub(crate) use self::layout::has_layout;
-pub use self::layout::member_count;
+pub(crate) use self::layout::member_count;
 use self::loaded::Loaded;
 pub(crate) use self::loaded::Lookups;
 pub use self::offline::members_in_record;
