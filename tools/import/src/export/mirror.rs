@@ -10,9 +10,11 @@ use anyhow::{bail, ensure};
 use bytes::Bytes;
 use dstore_resp_client::{RETRY_TIMEOUT, cluster_time_ms, info_field};
 use dstore_transfer::command::Key;
-use dstore_transfer::key_set::{KEYS_PER_READ_BATCH, SpillingKeySet};
+use dstore_transfer::key_set::SpillingKeySet;
+use dstore_transfer::rate_limit::RateLimit;
 use dstore_transfer::scan::{KeyspaceScan, delete_selected_keys};
 
+use super::batches::{Batch, ParallelBatches};
 use super::capabilities::check_no_eviction;
 use super::copier::{CopyResult, KeyCopier, TEMPORARY_KEY_PREFIX};
 use super::costly::CostlyKeys;
@@ -148,17 +150,17 @@ impl<'a> Mirror<'a> {
     /// Copies the keys that a scan of the cluster finds, at the allowed rate. `count` gets the number of copied keys after each batch.
     ///
     /// It stops early if the target has lost keys. The next `check_target` notices that too.
-    fn copy_databases(&mut self, mut scan: KeyspaceScan, count: &mut dyn FnMut(&mut Self, u64)) -> anyhow::Result<()> {
-        while let Some((database, names)) = scan.next_key_page(&mut self.sides.cluster)? {
-            for names in names.chunks(KEYS_PER_READ_BATCH) {
-                let (began, CopyResult { bytes, refused, .. }) = (Instant::now(), self.copy_keys(database, names)?);
-                count(self, (names.len() - refused.len()) as u64);
-                if self.options.bytes_per_second > 0 && !self.is_verifying {
-                    let allowed = Duration::from_secs_f64(bytes as f64 / self.options.bytes_per_second as f64);
-                    std::thread::sleep(allowed.saturating_sub(began.elapsed()));
-                }
-            }
-            if !names.is_empty() && read_target_state(&mut self.sides)? != self.target_state {
+    fn copy_databases(&mut self, scan: KeyspaceScan, count: &mut dyn FnMut(&mut Self, u64)) -> anyhow::Result<()> {
+        let rate = RateLimit::new(if self.is_verifying { 0 } else { self.options.bytes_per_second });
+        let copy = move |sides: &mut KeyCopier, batch: &Batch| {
+            let began = Instant::now();
+            sides.copy(batch.database, &batch.names).inspect(|result| rate.wait(began, result.bytes))
+        };
+        let mut batches = ParallelBatches::new(scan, |sides| &mut sides.cluster, copy);
+        while let Some((Batch { database, names }, result)) = batches.next_result(&mut self.sides)? {
+            self.record_copy(database, &names, &result)?;
+            count(self, (names.len() - result.refused.len()) as u64);
+            if read_target_state(&mut self.sides)? != self.target_state {
                 break;
             }
         }
@@ -167,13 +169,17 @@ impl<'a> Mirror<'a> {
 
     fn copy_keys(&mut self, database: u64, names: &[Bytes]) -> anyhow::Result<CopyResult> {
         let result = self.sides.copy(database, names)?;
+        self.record_copy(database, names, &result).map(|()| result)
+    }
+
+    fn record_copy(&mut self, database: u64, names: &[Bytes], result: &CopyResult) -> anyhow::Result<()> {
         for (name, why) in &result.refused {
             self.tell_once(format!("not copied: {}: {why}", Key { database, name: name.clone() }));
         }
         if self.is_verifying {
             names.iter().try_for_each(|name| self.unverified.insert(Key { database, name: name.clone() }))?;
         }
-        Ok(result)
+        Ok(())
     }
 
     fn copy_definitions(&mut self) -> anyhow::Result<Vec<String>> {
@@ -309,13 +315,16 @@ impl<'a> Mirror<'a> {
 
     /// Scans the target, and passes the keys that the cluster lacks to `visit`.
     fn visit_keys_only_in_target(&mut self, visit: &mut VisitKeys<'_, 'a>) -> anyhow::Result<()> {
-        let mut scan =
-            KeyspaceScan::new(0..self.sides.capabilities.databases, &self.options.selection.at_destination());
-        while let Some((destination, names)) = scan.next_key_page(&mut self.sides.target)? {
-            let database = self.options.selection.origin(destination);
-            let types = self.sides.read_types(database, &names)?;
+        let scan = KeyspaceScan::new(0..self.sides.capabilities.databases, &self.options.selection.at_destination());
+        let read_types = |sides: &mut KeyCopier, batch: &Batch| {
+            sides.read_types(sides.selection.origin(batch.database), &batch.names)
+        };
+        let (mut batches, mut keys) = (ParallelBatches::new(scan, |sides| &mut sides.target, read_types), 0);
+        while let Some((Batch { database: destination, names }, types)) = batches.next_result(&mut self.sides)? {
+            keys += names.len() as u64;
+            self.operator.show(&ExportPhase::ScanningTarget { keys });
             let absent = names.into_iter().zip(types).filter(|(_, type_name)| type_name == "none");
-            visit(self, database, &Vec::from_iter(absent.map(|(name, _)| name)))?;
+            visit(self, self.options.selection.origin(destination), &Vec::from_iter(absent.map(|(name, _)| name)))?;
         }
         Ok(())
     }
@@ -340,16 +349,18 @@ impl<'a> Mirror<'a> {
     /// Compares all keys, and queues those that differ for `copy_and_verify_changes`.
     fn compare_all_keys(&mut self) -> anyhow::Result<()> {
         let (mut keys, keys_total) = (0, count_all_keys(&mut self.sides.cluster, &self.options.selection)?);
-        let mut scan = KeyspaceScan::of_cluster(&self.options.selection);
-        while let Some((database, names)) = scan.next_key_page(&mut self.sides.cluster)? {
-            self.operator.show(&ExportPhase::Comparing { keys, keys_total });
+        self.operator.show(&ExportPhase::Comparing { keys, keys_total });
+        let compare = |sides: &mut KeyCopier, batch: &Batch| sides.compare(batch.database, &batch.names);
+        let scan = KeyspaceScan::of_cluster(&self.options.selection);
+        let mut batches = ParallelBatches::new(scan, |sides| &mut sides.cluster, compare);
+        while let Some((Batch { database, names }, differences)) = batches.next_result(&mut self.sides)? {
             keys += names.len() as u64;
-            for names in names.chunks(KEYS_PER_READ_BATCH) {
-                for (name, _) in self.sides.compare(database, names)? {
-                    self.unverified.insert(Key { database, name })?;
-                }
+            self.operator.show(&ExportPhase::Comparing { keys, keys_total });
+            for (name, _) in differences {
+                self.unverified.insert(Key { database, name })?;
             }
         }
+        drop(batches);
         self.visit_keys_only_in_target(&mut |mirror, database, names| {
             for name in names {
                 // A temporary key is left if the target failed while a large value was built.

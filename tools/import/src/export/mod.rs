@@ -13,6 +13,7 @@
 //! | `options`, `progress` | the interface to the command line |
 //! | `capabilities`, `preflight` | what the target can hold; the checks and warnings at the start |
 //! | `copier`, `writes` | copy and compare keys; send writes to the target |
+//! | `batches` | works on several batches of keys at a time |
 //! | `libraries`, `search` | function libraries; search indexes, aliases and dictionaries |
 //! | `costly` | large keys, which are copied less often and lengthen the pause |
 //! | `mirror` | keeps the target up to date, and finds the keys that differ |
@@ -20,6 +21,7 @@
 //!
 //! Start with [`export`].
 
+mod batches;
 mod capabilities;
 mod copier;
 mod costly;

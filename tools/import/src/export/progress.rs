@@ -40,6 +40,11 @@ pub enum ExportPhase {
         /// The cluster's keys when the comparison began.
         keys_total: u64,
     },
+    /// The target is being searched for keys that the cluster lacks.
+    ScanningTarget {
+        /// The target's keys that were looked up so far.
+        keys: u64,
+    },
     /// The switch is on hold for this reason, and goes on when that is resolved.
     Blocked(String),
     /// The switch pauses nothing, and waits until the operator has stopped the writers of the selected keys.

@@ -222,7 +222,10 @@ impl ExportOperator for Terminal {
         let has_costly_keys = matches!(phase, ExportPhase::Following(lag) if !lag.costly_keys.is_empty());
         let kind = (std::mem::discriminant(phase), has_costly_keys);
         let before = self.shown.replace(kind);
-        let asks_operator = !matches!(phase, ExportPhase::Copying { .. } | ExportPhase::Comparing { .. });
+        let asks_operator = !matches!(
+            phase,
+            ExportPhase::Copying { .. } | ExportPhase::Comparing { .. } | ExportPhase::ScanningTarget { .. }
+        );
         // A stray Enter during a long copy must not pause the cluster's writes hours later, nor end the export.
         if asks_operator && before.is_none_or(|(shown, _)| shown != kind.0) && self.wants_next_step() {
             self.tell("ignored: a request to go on that came before the next line");
@@ -269,6 +272,9 @@ fn describe_phase(phase: &ExportPhase, go_on: &str) -> String {
         }
         ExportPhase::Comparing { keys, keys_total } => {
             format!("comparing: {} of {} keys", HumanCount(*keys), HumanCount(*keys_total))
+        }
+        ExportPhase::ScanningTarget { keys } => {
+            format!("looking for keys that only the target has: {} checked", HumanCount(*keys))
         }
         ExportPhase::Following(ExportLag { changes, behind, pause, costly_keys }) => {
             let shares = costly_keys.iter().map(|(key, cost)| format!(", {:.1} s for {key}", cost.as_secs_f64()));

@@ -2,7 +2,8 @@
 //!
 //! A version number does not tell: Valkey calls itself Redis 7.2, and modules vary. So the target is asked with sample payloads.
 
-use std::cell::Cell;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use anyhow::bail;
 use bytes::Bytes;
@@ -54,8 +55,8 @@ pub struct ValueSupport {
     pub argument_bytes_max: usize,
     has_types_of_redis_7_2: bool,
     has_stream_extras: bool,
-    /// Whether a conversion has dropped the extras of a stream so far.
-    has_downgraded_streams: Cell<bool>,
+    /// Whether a conversion has dropped the extras of a stream so far. Clones share it.
+    has_downgraded_streams: Arc<AtomicBool>,
     /// Whether the target has time series, but those from before Redis 8.6.
     has_old_time_series: bool,
     /// The form in which the target takes a hash whose fields expire.
@@ -105,7 +106,7 @@ impl ValueSupport {
             argument_bytes_max: argument_bytes_max.unwrap_or(DEFAULT_ARGUMENT_BYTES_MAX),
             has_types_of_redis_7_2,
             has_stream_extras,
-            has_downgraded_streams: Cell::new(false),
+            has_downgraded_streams: Arc::default(),
             has_old_time_series,
             field_expiry: takes_valkey.then_some(Dialect::Valkey).or(takes_redis.then_some(Dialect::Redis)),
             missing_types,
@@ -125,12 +126,12 @@ impl ValueSupport {
 
     /// Records that a stream has lost the ids of idempotent XADDs, or the marks of XNACK.
     pub fn record_downgraded_stream(&self) {
-        self.has_downgraded_streams.set(true);
+        self.has_downgraded_streams.store(true, Ordering::Relaxed);
     }
 
     /// Whether any has.
     pub fn has_downgraded_streams(&self) -> bool {
-        self.has_downgraded_streams.get()
+        self.has_downgraded_streams.load(Ordering::Relaxed)
     }
 
     /// Fails if the cluster has a selected value that the target would accept, and then get wrong.
