@@ -244,20 +244,6 @@ pub(crate) fn lower_priority_and_throttle(target: Target, rate: ByteSize) -> Sou
     SourceCluster::new(target, &parse_cluster_info, rate.0)
 }
 
-/// Takes a backup, and returns it with its name.
-///
-/// # Errors
-///
-/// The backup store cannot be written, or the cluster refuses or does not answer.
-pub(crate) fn back_up(place: &StoreLocation, cluster: &SourceCluster<'_>) -> anyhow::Result<(String, CompletedBackup)> {
-    let mut line = ProgressLine::new();
-    store_backup(place, cluster, &mut |progress| {
-        if !matches!(progress, BackupProgress::Stored(..)) {
-            show_backup_progress(&mut line, progress);
-        }
-    })
-}
-
 /// Parses a node's INFO into the cluster's id and its nodes' addresses. Followers come first, so that backups put no load on the leader.
 fn parse_cluster_info(info: &str) -> anyhow::Result<ClusterMembers> {
     let info = NodeInfo::parse(info)?;

@@ -1,8 +1,8 @@
 //! `dstore export`: writes a running cluster, or a backup, as an `.rdb` file for Redis or Valkey; or copies a cluster into a
 //! running server ([`live`]).
 //!
-//! For a file, a cluster is first backed up into a scratch directory beside the file, which gives a consistent snapshot. The backup is restored into an
-//! engine there, from which the file is [written](mod@write).
+//! For a file, a consistent snapshot of the cluster, or the backup, first goes into an engine in a scratch directory beside the file,
+//! from which the file is [written](mod@write).
 
 mod by_node;
 mod indexes;
@@ -32,16 +32,17 @@ use indicatif::HumanCount;
 pub use self::by_node::NodeExport;
 use self::live::{LiveExportArgs, ServerUrl};
 use self::write::{ExportSummary, RdbOptions, RdbSource, write_rdb_file};
-use crate::backup::{back_up, lower_priority_and_throttle};
+use crate::backup::lower_priority_and_throttle;
 use crate::key_file::KeyFileArg;
 use crate::progress::ProgressLine;
-use crate::restore::{BackupSelection, RestoreSummary};
+use crate::restore::{BackupSelection, RestoreSummary, copy_running_cluster};
 
 #[derive(Args)]
 #[command(
     override_usage = "dstore export [OPTIONS] <FILE.rdb>\n       dstore export [OPTIONS] <PLACE> <FILE.rdb>\n       \
         dstore export [OPTIONS] <redis://HOST:PORT>",
     mut_arg("at", |at| at.requires("file")),
+    mut_arg("cluster", |cluster| cluster.requires("file")),
     mut_arg("to", |to| to.requires("file"))
 )]
 /// The arguments of `dstore export`.
@@ -188,17 +189,18 @@ impl Export {
     }
 
     fn export(&self, backups: Option<&StoreLocation>, scratch: &Path, file: &Path) -> anyhow::Result<Outcome> {
-        let (own, selection) = (StoreLocation::directory(scratch.join("backup")), self.selection.selection()?);
-        if backups.is_none() {
+        let (selection, mut line) = (self.selection.selection()?, ProgressLine::new());
+        let engine = RocksEngine::open(&scratch.join("data"), &RocksOptions::default())?;
+        let (RestoreSummary { last, state_ms, .. }, origin, accepted) = if let Some(backups) = backups {
+            let (store, choice) = self.source.open(backups)?;
+            (choice.restore_as_single_range(&store, &engine, &mut line)?, choice.name, choice.accepted)
+        } else {
             let target = self.connect.target()?;
-            // Fail fast on a wrong address; `back_up` would keep retrying for a minute.
+            // Fail fast on a wrong address; the copy would keep retrying for a minute.
             ClusterConnection::connect(target.clone())?.call_with_retries(&[b"PING"], false)?;
-            back_up(&own, &lower_priority_and_throttle(target, self.rate))?;
-        }
-        let (store, choice) = self.source.open(backups.unwrap_or(&own))?;
-        let (engine, mut line) =
-            (RocksEngine::open(&scratch.join("data"), &RocksOptions::default())?, ProgressLine::new());
-        let RestoreSummary { last, state_ms, .. } = choice.restore_as_single_range(&store, &engine, &mut line)?;
+            let cluster = lower_priority_and_throttle(target, self.rate);
+            (copy_running_cluster(&cluster, &engine, &mut line)?, "the cluster".to_owned(), Outcome::complete())
+        };
         let format = match self.loader {
             TargetServer::Redis => None,
             TargetServer::Valkey => Some(RdbFormat::Valkey),
@@ -213,7 +215,6 @@ impl Export {
         drop(line);
         fs::rename(&partial, file).with_context(shown)?;
         sync_parent(file).with_context(shown)?;
-        let origin = if backups.is_some() { &choice.name } else { "the cluster" };
         say(&format!(
             "{} of {origin}: {} keys, as of {} UTC\n",
             file.display(),
@@ -221,7 +222,7 @@ impl Export {
             time(state_ms)
         ));
         let mut outcome = print_export_summary(&written);
-        outcome.include(choice.accepted);
+        outcome.include(accepted);
         outcome.include(self.streams.judge(written.downgraded_streams.count > 0));
         Ok(outcome)
     }

@@ -25,7 +25,7 @@ use indicatif::{HumanBytes, HumanCount};
 
 use super::indexes::SearchCatalog;
 use crate::progress::ProgressLine;
-use crate::restore::{OfflineView, with_limited_read_context};
+use crate::restore::{OfflineView, ViewAtHead, with_limited_read_context};
 
 /// Output is buffered up to this size before it is written to the file.
 const WRITE_BUFFER_BYTES: usize = 1 << 20;
@@ -290,7 +290,10 @@ impl RdbExporter {
                 let head = Head::decode(record)?;
                 // Check that the format supports the type before running DUMP, which is slow for some large values.
                 match self.written.format.misfit_of_type(ValueType::of(head.kind), self.has_search) {
-                    None => self.write_key(engine, db, &name, &head, last)?,
+                    None => {
+                        let view = ViewAtHead { rest: OfflineView(engine), data_key, record };
+                        self.write_key(&view, db, &name, &head, last)?;
+                    }
                     Some(_) if head.expires_at_ms.is_some_and(|ms| ms <= last.ms()) => {}
                     Some(misfit) => self.upgrade_or_leave_out(db, &name, misfit)?,
                 }
@@ -303,7 +306,7 @@ impl RdbExporter {
 
     fn write_key(
         &mut self,
-        engine: &RocksEngine,
+        view: &ViewAtHead<'_>,
         db: u8,
         name: &Bytes,
         head: &Head,
@@ -311,10 +314,9 @@ impl RdbExporter {
     ) -> anyhow::Result<()> {
         let spec = CommandSpec::of(CommandId::Dump);
         let args = [Bytes::from_static(b"DUMP"), name.clone()];
-        let outcome =
-            with_limited_read_context(&OfflineView(engine), db, last, self.key_bytes_max, |view, context| {
-                evaluate(spec, &args, view, context)
-            })?;
+        let outcome = with_limited_read_context(view, db, last, self.key_bytes_max, |view, context| {
+            evaluate(spec, &args, view, context)
+        })?;
         let payload = match outcome.reply {
             Reply::Bulk(payload) => payload,
             Reply::Null => return Ok(()), // the key has expired
