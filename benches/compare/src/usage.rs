@@ -1,6 +1,8 @@
 //! What processes have spent, as the kernel counts it.
 
 use std::collections::BTreeMap;
+use std::os::unix::process::ExitStatusExt;
+use std::process::{Child, ExitStatus};
 use std::time::Duration;
 
 /// A machine is quiet if it has used no more than so many clock ticks in one look. Nobody waits for more than so many looks.
@@ -37,6 +39,33 @@ pub fn exact_cpu(pid: u32) -> std::io::Result<Duration> {
         return Err(std::io::Error::last_os_error());
     }
     Ok(Duration::new(time.tv_sec as u64, time.tv_nsec as u32))
+}
+
+/// What a process has spent in its life.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Spent {
+    /// User and system time.
+    pub cpu: Duration,
+    /// The most resident memory.
+    pub peak_mib: f64,
+}
+
+/// Waits for the end of a child.
+///
+/// # Errors
+///
+/// It was waited for already.
+#[allow(unsafe_code)] // rustix has no wait4
+pub fn wait_for_end(child: Child) -> std::io::Result<(ExitStatus, Spent)> {
+    // SAFETY: a `rusage` holds only numbers.
+    let (mut status, mut usage) = (0, unsafe { std::mem::zeroed::<libc::rusage>() });
+    // SAFETY: the call only writes to `status` and `usage`, which outlive it.
+    if unsafe { libc::wait4(child.id().cast_signed(), &raw mut status, 0, &raw mut usage) } < 0 {
+        return Err(std::io::Error::last_os_error());
+    }
+    let time = |time: libc::timeval| Duration::new(time.tv_sec as u64, time.tv_usec as u32 * 1000);
+    let spent = Spent { cpu: time(usage.ru_utime) + time(usage.ru_stime), peak_mib: usage.ru_maxrss as f64 / 1024.0 };
+    Ok((ExitStatus::from_raw(status), spent))
 }
 
 /// CPU time of each running thread of a process, by its id.

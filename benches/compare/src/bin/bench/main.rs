@@ -21,6 +21,7 @@ mod keys;
 mod large;
 mod large_work;
 mod moves;
+mod moving;
 mod once;
 mod search;
 mod shapes;
@@ -34,12 +35,13 @@ mod volume;
 
 type Benchmark = fn() -> anyhow::Result<()>;
 
-const BENCHMARKS: [(&str, Benchmark); 22] = [
+const BENCHMARKS: [(&str, Benchmark); 23] = [
     ("single", single::run),
     ("cores", cores::run),
     ("keys", keys::run),
     ("archive", archive::run),
     ("once", once::run),
+    ("moving", moving::run),
     ("commands", commands::run),
     ("large", large::run),
     ("large-work", large_work::run),
