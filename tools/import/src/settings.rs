@@ -12,6 +12,7 @@ use dstore_transfer::{ModuleSetting, ValueType};
 use crate::applier::TransactionApplier;
 use crate::primaries::Primaries;
 use crate::progress::DoubtKind;
+use crate::report::ImportReport;
 
 /// The settings that change what the commands of the search module do. Each type lists those of its own module.
 const SEARCH_SETTINGS: [ModuleSetting; 6] = [
@@ -47,12 +48,43 @@ pub(crate) fn copy_settings(source: &mut Primaries, applier: &mut TransactionApp
             report.print_message(&format!("copied: {shown}"));
         }
     }
-    // Some programs name their keys differently if CLUSTER answers, and would not find those that they had.
-    if is_empty && is_single && cluster.config_get("cluster-commands")?.is_some_and(|value| value == "yes") {
-        report.print_message(&match try_config_set(cluster, "cluster-commands", b"no")? {
-            None => "set: cluster-commands no, so CLUSTER fails as at the source. For clients in cluster mode, run CONFIG SET cluster-commands yes".to_owned(),
-            Some(refusal) => format!("warning: CLUSTER answers here, unlike at the source. CONFIG SET cluster-commands no was refused: {refusal}"),
-        });
+    copy_cluster_commands(is_single, is_empty, cluster, &report)
+}
+
+/// Makes CLUSTER answer or fail as at the source. Clients in cluster mode need it, and some programs name their keys differently if it
+/// answers, so that they would not find those that they had.
+fn copy_cluster_commands(
+    is_single: bool,
+    is_empty: bool,
+    cluster: &mut Connection,
+    report: &ImportReport,
+) -> anyhow::Result<()> {
+    let answers = cluster.config_get("cluster-commands")?.is_none_or(|value| value == "yes");
+    let (wanted, done, difference) = match (is_single, answers) {
+        (true, true) => (
+            "no",
+            "fails as at the source. That holds for all teams. For clients in cluster mode, run CONFIG SET cluster-commands yes",
+            "CLUSTER answers here, unlike at the source. A program that probes for a Redis Cluster may look for other keys",
+        ),
+        (false, false) => (
+            "yes",
+            "answers as at the source",
+            "CLUSTER fails here, unlike at the source, so clients in cluster mode cannot connect",
+        ),
+        (true, false) | (false, true) => return Ok(()),
+    };
+    if !is_empty {
+        let what = format!("{difference}. CONFIG SET cluster-commands {wanted} changes that for all teams");
+        // Nearly all applications of a single server work either way, but none of a Redis Cluster does.
+        match is_single {
+            true => report.print_message(&format!("warning: {what}")),
+            false => report.record_doubt(DoubtKind::Settings, &what),
+        }
+    } else if let Some(refusal) = try_config_set(cluster, "cluster-commands", wanted.as_bytes())? {
+        let what = format!("{difference}. CONFIG SET cluster-commands {wanted} was refused: {refusal}");
+        report.record_doubt(DoubtKind::Settings, &what);
+    } else {
+        report.print_message(&format!("set: cluster-commands {wanted}, so CLUSTER {done}"));
     }
     Ok(())
 }

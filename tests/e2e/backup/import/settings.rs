@@ -71,9 +71,23 @@ fn an_empty_cluster_gets_the_settings_of_modules_and_fails_cluster_as_a_single_r
     pair.node("CONFIG SET ts-duplicate-policy block; CONFIG SET cluster-commands yes");
     let output = pair.import(&[&url, "--existing", "prefer"]).ends_with(Some(1));
     assert_has(&output, "ts-duplicate-policy, which is \"LAST\" at the source, is not copied");
+    assert_has(&output, "warning: CLUSTER answers here, unlike at the source");
     pair.import(&[&url, "--existing", "prefer", "--skip-settings"]).ends_with(Some(0));
     assert_eq!(
         pair.node("CONFIG GET ts-duplicate-policy; CONFIG GET cluster-commands"),
         "ts-duplicate-policy block cluster-commands yes"
     );
+}
+
+#[test]
+fn a_setting_that_an_empty_cluster_refuses_fails_the_import() {
+    let pair = Pair::new("refused-settings", &[], &[]);
+    pair.node("ACL SETUSER default -config|set");
+    let import = |url: &str, flags: &[&str]| pair.import(&[&[url, "--existing", "prefer"][..], flags].concat());
+    assert_has(&import(&pair.url(), &[]).ends_with(Some(1)), "CONFIG SET cluster-commands no was refused: NOPERM");
+    import(&pair.url(), &["--skip-settings"]).ends_with(Some(0));
+
+    pair.node("ACL SETUSER default +config|set; CONFIG SET cluster-commands no; ACL SETUSER default -config|set");
+    let url = with_answers(pair.redis.address(), vec![("bf-error-rate", reply("*2 bf-error-rate 0.001"))]);
+    assert_has(&import(&url, &[]).ends_with(Some(1)), "\"0.001\" at the source, is not copied: NOPERM");
 }
