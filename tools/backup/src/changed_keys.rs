@@ -4,6 +4,7 @@
 //! ranges shows when it finishes, and a restore point includes no transaction that is still prepared.
 
 mod level_20;
+mod receipts;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -12,13 +13,13 @@ use anyhow::{Context, anyhow, ensure};
 use bytes::Bytes;
 use dstore_range::{Entry, TERMS_SKIPPED_ON_RECOVERY};
 use dstore_resp_client::{Client, Target, has_error_code};
-use dstore_storage::layout::head::{Head, Kind};
 use dstore_storage::layout::library::{self, Table, catalog};
-use dstore_storage::layout::{Generation, collection, key, local};
+use dstore_storage::layout::{key, local};
 use dstore_storage::snapshot::Records;
 use dstore_storage::{RangeId, WriteOp};
-use dstore_transfer::changes::{ChangeLog, ChangeSink, LoggedChange};
+use dstore_transfer::changes::{Cause, ChangeLog, ChangeSink, LoggedChange};
 
+use self::receipts::{as_receipt, read_stored_receipts};
 use crate::connection::{dial, error_with_code};
 use crate::log_source::{
     ArchivedLogEnd, LOG_DIVERGED_ERROR_CODE, LOG_GONE_ERROR_CODE, fetch_commit_position, fetch_log_entries,
@@ -42,6 +43,17 @@ pub struct ChangedKeysReader {
     logs: Option<LogPositions>,
     /// Why the logs were lost, until that is reported.
     loss: Option<&'static str>,
+    receipts: Receipts,
+}
+
+/// What the reader does with the receipts of KV.ONCE.
+#[derive(Clone, Copy, PartialEq)]
+enum Receipts {
+    Ignored,
+    /// The next read passes on all that are stored.
+    Due,
+    /// It passes on those in the logs.
+    Followed,
 }
 
 /// The last entry that was read of each range.
@@ -57,7 +69,16 @@ struct LogPositions {
 impl ChangedKeysReader {
     /// A reader that begins at its first read. It uses only nodes whose `INFO` has this id of a cluster.
     pub fn new(target: Target, cluster_id: String) -> ChangedKeysReader {
-        ChangedKeysReader { target, cluster_id, client: None, failures: 0, misses: 0, logs: None, loss: None }
+        ChangedKeysReader {
+            target,
+            cluster_id,
+            client: None,
+            failures: 0,
+            misses: 0,
+            logs: None,
+            loss: None,
+            receipts: Receipts::Ignored,
+        }
     }
 
     fn connect(&self) -> anyhow::Result<Client> {
@@ -74,9 +95,20 @@ impl ChangedKeysReader {
     fn read_through_one_node(&mut self, sink: &mut ChangeSink<'_>) -> anyhow::Result<()> {
         let is_new = self.client.is_none();
         let mut client = self.client.take().map_or_else(|| self.connect(), Ok)?;
+        let is_wanted =
+            |change: &LoggedChange| self.receipts == Receipts::Followed || !matches!(change, LoggedChange::Receipt(_));
+        let mut pass_on = |change: LoggedChange| {
+            if is_wanted(&change) {
+                sink(change);
+            }
+        };
         match &mut self.logs {
-            Some(logs) => logs.read_to_end(&mut client, is_new, sink)?,
+            Some(logs) => logs.read_to_end(&mut client, is_new, &mut pass_on)?,
             None => self.logs = Some(LogPositions::at_end(&mut client)?),
+        }
+        if self.receipts == Receipts::Due {
+            read_stored_receipts(&mut client, sink).context("the receipts of KV.ONCE")?;
+            self.receipts = Receipts::Followed;
         }
         // The loss is reported only now, so that the copy which it causes begins after the new position.
         if let Some(why) = self.loss.take() {
@@ -90,6 +122,10 @@ impl ChangedKeysReader {
 impl ChangeLog for ChangedKeysReader {
     fn name(&self) -> &'static str {
         "the cluster's log"
+    }
+
+    fn include_receipts(&mut self) {
+        self.receipts = Receipts::Due;
     }
 
     fn read_changes(&mut self, sink: &mut ChangeSink<'_>) -> anyhow::Result<()> {
@@ -191,7 +227,7 @@ impl LogPositions {
     fn advance(&mut self, at: (u64, u64), entry: Option<&Entry>, sink: &mut ChangeSink<'_>) -> anyhow::Result<()> {
         advance_log_indexes(&mut self.indexes, at, entry).map_err(|why| anyhow!("in its logs, {why}"))?;
         if let Some(entry) = entry {
-            report_changes(RangeId(at.0), entry.stamp.as_u64(), &entry.ops, sink);
+            report_changes(RangeId(at.0), &entry.ops, sink);
         }
         Ok(())
     }
@@ -206,132 +242,80 @@ fn decode_entries(entries: &Bytes) -> anyhow::Result<impl Iterator<Item = anyhow
 }
 
 /// Passes on what an entry's operations change. A change of any record of a key counts, because consumer groups and the expiry times of
-/// fields change without the key's version. Only the removal of garbage does not. `stamp` is that of the entry's first command.
-fn report_changes(range: RangeId, stamp: u64, ops: &[WriteOp], sink: &mut ChangeSink<'_>) {
+/// fields change without the key's version.
+///
+/// The entry marks the sweep's operations. Those on a head are an expiry, and the others only remove garbage. Below feature level 21 there
+/// are no marks, so all of them count as writes.
+fn report_changes(range: RangeId, ops: &[WriteOp], sink: &mut ChangeSink<'_>) {
     let (libraries, mut previous) = (library::key(Table::Libraries, b""), None);
-    let (with_garbage, swept) = (collections_with_garbage(ops), heads_that_may_be_swept(stamp, ops));
-    for (op, _) in ops.iter().zip(orphan_deletions(range, ops)).filter(|(_, deletes_orphan)| !deletes_orphan) {
+    let swept = sweep_mark(range, ops);
+    for (position, op) in ops.iter().enumerate() {
+        let cause = if local::is_swept(swept, position) { Cause::Expiry } else { Cause::Write };
         match op {
             WriteOp::DeleteRange { start, end } if key::is_users(start) => {
                 let flushed = key::databases_in(start, end).into_iter().flatten();
                 flushed.for_each(|database| sink(LoggedChange::Flush { database: database.into() }));
             }
             WriteOp::DeleteRange { .. } => {}
+            WriteOp::Put { key, value } if let Some(receipt) = as_receipt(key, value) => sink(receipt),
             WriteOp::Put { key, .. } | WriteOp::Delete { key } => {
                 if key.starts_with(&libraries) || catalog::name(key).or(catalog::dictionary_name(key)).is_some() {
                     sink(LoggedChange::Definitions);
                 } else if let Ok(head) = key::head(key)
-                    && (generation_of(key).is_none_or(|generation| !with_garbage.contains(&generation))
-                        || collection::changes_without_head(&key[head.len()..]))
-                    && previous.replace(head) != Some(head)
+                    && (cause == Cause::Write || head.len() == key.len())
+                    && previous.replace((head, cause)) != Some((head, cause))
                     && let Ok(user) = key::decode(head)
                 {
-                    sink(LoggedChange::Key {
-                        database: user.db.into(),
-                        name: user.key.into(),
-                        may_be_expiry: swept.contains(head),
-                    });
+                    sink(LoggedChange::Key { database: user.db.into(), name: user.key.into(), cause });
                 }
             }
         }
     }
 }
 
-/// The heads that an entry changes only as an expiry does: it deletes them, or rewrites that of a hash with an older version than its own.
-fn heads_that_may_be_swept(stamp: u64, ops: &[WriteOp]) -> BTreeSet<&[u8]> {
-    let (mut swept, mut written) = (BTreeSet::new(), BTreeSet::new());
-    let keeps_version =
-        |record: &[u8]| Head::decode(record).is_ok_and(|head| head.kind == Kind::Hash && head.version < stamp);
-    for op in ops.iter().filter(|op| op.key().is_some_and(|key| key::is_head(key).unwrap_or(false))) {
-        match op {
-            WriteOp::Put { key, value } if !keeps_version(value) => _ = written.insert(&key[..]),
-            WriteOp::Put { key, .. } | WriteOp::Delete { key } => _ = swept.insert(&key[..]),
-            WriteOp::DeleteRange { .. } => {}
-        }
-    }
-    &swept - &written
-}
-
-/// The head's key and the generation of a sub-record.
-fn generation_of(record_key: &[u8]) -> Option<(&[u8], Generation)> {
-    let (head, sub) = record_key.split_at(key::head(record_key).ok()?.len());
-    Some((head, Generation::decode(sub)?.0))
-}
-
-/// Tells for each operation whether it is the sweep's deletion of an orphan. The sweep changes the range's index record of the generation
-/// directly after such deletions.
-///
-/// The place and the range matter: a large write also deletes an index record of its generation, which is in use. That may begin the entry
-/// after its head, and a split repeats it in the index of the new range.
-fn orphan_deletions(range: RangeId, ops: &[WriteOp]) -> Vec<bool> {
-    let (index, mut orphans) = (local::expiry_span(range), None);
-    let mut is_orphan = vec![false; ops.len()];
-    for (op, is_orphan) in ops.iter().zip(&mut is_orphan).rev() {
-        *is_orphan = matches!(op, WriteOp::Delete { key } if orphans.is_some_and(|prefix| key.starts_with(prefix)));
-        if !*is_orphan {
-            let index_key = op.key().filter(|key| (&index.start[..]..&index.end[..]).contains(&&key[..]));
-            orphans = index_key.and_then(|key| local::decode_expiry(key)).map(|(_, named)| named).filter(|named| {
-                key::head(named).is_ok_and(|head| Generation::decode_whole(&named[head.len()..]).is_some())
-            });
-        }
-    }
-    is_orphan
-}
-
-/// The collections whose list of garbage changes. The sweep then changes their sub-records. A client's write is still reported, because it
-/// always changes the head, or a record that [stands in for it](collection::changes_without_head).
-fn collections_with_garbage(ops: &[WriteOp]) -> BTreeSet<(&[u8], Generation)> {
-    let is_queue =
-        |key: &[u8]| key::head(key).is_ok_and(|head| collection::decode_detached(&key[head.len()..]).is_some());
-    ops.iter().filter_map(WriteOp::key).filter(|key| is_queue(key)).filter_map(|key| generation_of(key)).collect()
+/// The mark of the sweep's operations in an entry; empty if it has none.
+fn sweep_mark(range: RangeId, ops: &[WriteOp]) -> &[u8] {
+    let mark_key = local::swept_key(range);
+    let mark = ops.iter().rev().find_map(|op| match op {
+        WriteOp::Put { key, value } if *key == mark_key => Some(&value[..]),
+        _ => None,
+    });
+    mark.unwrap_or_default()
 }
 
 #[cfg(test)]
 mod tests {
+    use dstore_storage::layout::collection;
+
     use super::*;
+
+    /// The changes of an entry that deletes these records, the first `swept` of them in a sweep.
+    fn changes_of(deleted: impl IntoIterator<Item = Bytes>, swept: usize) -> Vec<LoggedChange> {
+        let mut ops = Vec::from_iter(deleted.into_iter().map(|key| WriteOp::Delete { key }));
+        let mark = WriteOp::Put { key: local::swept_key(RangeId(1)), value: local::encode_swept(swept).into() };
+        if swept > 0 {
+            ops.insert(swept, mark);
+        }
+        let mut changes = Vec::new();
+        report_changes(RangeId(1), &ops, &mut |change| changes.push(change));
+        changes
+    }
 
     #[test]
     fn the_records_of_a_key_are_one_change() {
         let head = key::encode(2, b"a\0b");
         let keys = [[&head[..], b"\x02member"].concat().into(), head, library::key(Table::Scripts, b"s")];
-        let mut changes = Vec::new();
-        report_changes(RangeId(1), 9, &keys.map(|key| WriteOp::Delete { key }), &mut |change| changes.push(change));
-        assert_eq!(changes, [LoggedChange::Key { database: 2, name: "a\0b".into(), may_be_expiry: true }]);
+        assert_eq!(changes_of(keys, 0), [LoggedChange::Key { database: 2, name: "a\0b".into(), cause: Cause::Write }]);
     }
 
     #[test]
-    fn a_new_version_is_no_expiry() {
+    fn the_sweep_is_no_write_and_hides_none() {
         let head = key::encode(0, b"k");
-        let put = |kind, version| WriteOp::Put { key: head.clone(), value: Head::of(kind, version, None).encode(b"") };
-        let may_be_swept = |ops: &[WriteOp]| !heads_that_may_be_swept(9, ops).is_empty();
-        assert!(may_be_swept(&[put(Kind::Hash, 8)]));
-        assert!(!may_be_swept(&[put(Kind::Hash, 9)]));
-        assert!(!may_be_swept(&[put(Kind::String, 9), WriteOp::Delete { key: head.clone() }]));
-    }
-
-    fn is_reported(deleted: impl IntoIterator<Item = Bytes>) -> bool {
-        let mut is_reported = false;
-        let ops = Vec::from_iter(deleted.into_iter().map(|key| WriteOp::Delete { key }));
-        report_changes(RangeId(1), 9, &ops, &mut |_| is_reported = true);
-        is_reported
-    }
-
-    #[test]
-    fn the_sweep_is_no_change_and_hides_none() {
-        let head = key::encode(0, b"k");
-        let member = |generation| collection::record_key(&head, generation, 1, b"member");
-        let orphans = |range| local::expiry_key(RangeId(range), 7, &collection::generation(5).prefix(&head));
-        let queue = collection::record_key(&head, 5, collection::DETACHED_TABLE, b"");
-        assert!(is_reported([member(5)]));
-        for sign in [orphans(1), queue] {
-            assert!(!is_reported([member(5), sign.clone()]));
-            assert!(is_reported([member(5), sign.clone(), member(6)]));
-            assert!(is_reported([member(5), sign, head.clone()]));
-        }
-        let [group, queue] = [6, collection::DETACHED_TABLE].map(|table| collection::record_key(&head, 5, table, b""));
-        assert!(is_reported([member(5), queue, group]), "an acknowledgement in the entry of a sweep");
-        assert!(is_reported([orphans(1), member(5)]), "a write after the end of a large one");
-        assert!(is_reported([member(5), orphans(2)]), "a write during a split");
-        assert!(is_reported([member(5), local::expiry_key(RangeId(1), 7, &head)]), "the deadline of a field");
+        let member = |number: u8| collection::record_key(&head, 5, 1, &[number]);
+        let change = |cause| LoggedChange::Key { database: 0, name: "k".into(), cause };
+        assert_eq!(changes_of((0..9).map(member), 9), []);
+        assert_eq!(changes_of((0..10).map(member), 9), [change(Cause::Write)]);
+        assert_eq!(changes_of([member(0), head.clone()], 2), [change(Cause::Expiry)]);
+        assert_eq!(changes_of([head.clone(), member(0)], 1), [Cause::Expiry, Cause::Write].map(change));
     }
 }

@@ -12,8 +12,9 @@ use anyhow::{Context, bail};
 use bytes::Bytes;
 use dstore_resp::DATABASES;
 use dstore_resp_client::{FIRST_CONNECT_TIMEOUT, RETRY_INTERVAL, RETRY_TIMEOUT, has_error_code};
-use dstore_transfer::changes::{ChangeLog, LoggedChange};
+use dstore_transfer::changes::{Cause, ChangeLog, LoggedChange};
 use dstore_transfer::command::Key;
+use dstore_transfer::command_file::CommandFile;
 use dstore_transfer::key_set::SpillingKeySet;
 use dstore_transfer::selection::Selection;
 
@@ -25,8 +26,11 @@ const READ_INTERVAL: Duration = Duration::from_millis(250);
 /// Changes that are not copied yet.
 pub(crate) struct Changes {
     pub(crate) keys: SpillingKeySet,
-    /// The keys whose change may be only an expiry. [`ChangeCollector::take`] moves them to `keys`.
+    /// The keys that have expired, and those that may have. [`ChangeCollector::take`] moves them to `keys`.
     expired: SpillingKeySet,
+    unclear: SpillingKeySet,
+    /// The commands that add receipts of KV.ONCE to the destination.
+    pub(crate) receipts: CommandFile,
     pub(crate) flushed_databases: BTreeSet<u64>,
     pub(crate) has_definitions: bool,
     /// Why all keys must be copied again, if they must.
@@ -41,6 +45,8 @@ impl Changes {
         Ok(Changes {
             keys,
             expired: SpillingKeySet::new(directory)?,
+            unclear: SpillingKeySet::new(directory)?,
+            receipts: CommandFile::new(directory)?,
             flushed_databases,
             has_definitions: false,
             loss: None,
@@ -49,7 +55,10 @@ impl Changes {
     }
 
     fn is_empty(&self) -> bool {
-        self.keys.count() == 0 && self.flushed_databases.is_empty() && !self.has_definitions && self.loss.is_none()
+        self.keys.count() + self.receipts.count() == 0
+            && self.flushed_databases.is_empty()
+            && !self.has_definitions
+            && self.loss.is_none()
     }
 
     /// Names each thing that has changed.
@@ -67,7 +76,8 @@ impl Changes {
             .map(|database| format!("all keys of database {database}"));
         let definitions = self.has_definitions.then(|| "a function library or a search definition".to_owned());
         let unknown = self.loss.map(|why| format!("any key, because {why}"));
-        flushes.chain(definitions).chain(unknown).for_each(|line| listing.push(line));
+        let receipts = (self.receipts.count() > 0).then(|| "the receipts of KV.ONCE".to_owned());
+        flushes.chain(definitions).chain(receipts).chain(unknown).for_each(|line| listing.push(line));
         Ok(listing)
     }
 }
@@ -89,11 +99,23 @@ impl Collected {
         match change {
             LoggedChange::Key { database, ref name, .. } if !self.selection.selects(database, name) => {}
             LoggedChange::Flush { database } if self.selection.destination(database).is_none() => {}
-            LoggedChange::Key { database, name, may_be_expiry } => {
+            LoggedChange::Key { database, name, cause } => {
                 let key = Key { database, name };
-                self.unchanged.remove(&key);
-                let keys = if may_be_expiry { &mut self.changes.expired } else { &mut self.changes.keys };
+                // A watched key has differed. An expiry may explain that, but only another comparison shows it.
+                let was_watched = self.unchanged.remove(&key);
+                let keys = match cause {
+                    Cause::Write => &mut self.changes.keys,
+                    Cause::Expiry if !was_watched => &mut self.changes.expired,
+                    Cause::Expiry | Cause::Unclear => &mut self.changes.unclear,
+                };
                 if let Err(error) = keys.insert(key) {
+                    self.spill_failure = Some(error.to_string());
+                }
+            }
+            LoggedChange::Receipt(receipt) => {
+                if let Some(Key { database, .. }) = self.selection.place(receipt.key.clone())
+                    && let Err(error) = self.changes.receipts.push(&receipt.into_command(database))
+                {
                     self.spill_failure = Some(error.to_string());
                 }
             }
@@ -187,6 +209,11 @@ impl ChangeCollector {
         Ok(ChangeCollector { shared, directory: directory.to_owned(), patience: RETRY_TIMEOUT, _stop: stop })
     }
 
+    /// Collects all receipts of KV.ONCE that the source has at the next read, and the later ones.
+    pub(crate) fn include_receipts(&self) {
+        self.shared.log.lock().unwrap_or_else(PoisonError::into_inner).include_receipts();
+    }
+
     /// Collects all changes that were acknowledged so far.
     pub(crate) fn catch_up(&self) -> anyhow::Result<()> {
         self.shared.read_log_within(self.patience)
@@ -200,28 +227,28 @@ impl ChangeCollector {
     /// Removes and returns the changes that are collected.
     pub(crate) fn take(&self) -> anyhow::Result<Changes> {
         let mut changes = self.take_apart()?;
-        for batch in changes.expired.drain_batches()? {
+        for batch in changes.expired.drain_batches()?.chain(changes.unclear.drain_batches()?) {
             let (database, names) = batch?;
             names.into_iter().try_for_each(|name| changes.keys.insert(Key { database, name }))?;
         }
         Ok(changes)
     }
 
-    /// Whether the copy lacks a change that was collected before this call. An expiry is no such change if the copy has repeated it, which
-    /// `find_different` tells by comparing keys of the source. Only those expiries are forgotten.
+    /// Whether the copy lacks a change that was collected before this call. An expiry is none, because the copy repeats it. If the cause of
+    /// a change is unclear, `find_different` compares the key, and the change is forgotten if both sides are equal.
     pub(crate) fn has_writes(&self, find_different: &mut FindDifferent<'_>) -> anyhow::Result<bool> {
         let batches = {
             let mut collected = self.shared.collected();
             if !collected.changes.is_empty() || collected.spill_failure.is_some() {
                 return Ok(true);
             }
-            collected.changes.expired.drain_batches()?
+            collected.changes.unclear.drain_batches()?
         };
         let mut has_writes = false;
         for batch in batches {
             let (database, names) = batch?;
             for name in find_different(database, &names)? {
-                self.shared.collected().add(LoggedChange::Key { database, name, may_be_expiry: false });
+                self.shared.collected().add(LoggedChange::Key { database, name, cause: Cause::Write });
                 has_writes = true;
             }
         }
@@ -249,7 +276,7 @@ impl ChangeCollector {
     /// The number of keys that are collected.
     pub(crate) fn key_count(&self) -> u64 {
         let changes = &self.shared.collected().changes;
-        changes.keys.count() + changes.expired.count()
+        changes.keys.count() + changes.expired.count() + changes.unclear.count()
     }
 
     /// Why the log cannot be read at the moment.

@@ -14,7 +14,7 @@ use crate::preflight;
 use crate::primaries::{Primaries, Primary};
 use crate::progress::{DoubtKind, ImportOperator, ImportPhase, ImportSummary};
 use crate::report::ImportReport;
-use crate::write_pause::{PAUSE_DURATION, WritePause, pause_server_writes};
+use crate::write_pause::{PAUSE_DURATION, PauseScope, WritePause};
 
 /// The replication state of a source server that has confirmed that its writes are paused.
 struct PausedServer {
@@ -133,9 +133,9 @@ fn check_source_took_no_writes(
 /// Renews a source server's write pause. If the switch `is_over`, also disconnects the blocked clients. Otherwise their writes would run
 /// when the pause ends, and never reach the cluster.
 pub(crate) fn renew_pause(server: &mut Connection, is_over: bool) -> anyhow::Result<()> {
-    pause_server_writes(server)?;
+    PauseScope::AllKeys.pause(server)?;
     ensure!(
-        !is_over || server.call_if_supported(&["CLIENT", "KILL", "TYPE", "normal"])?.is_some(),
+        !is_over || PauseScope::AllKeys.disconnect_clients(server)?,
         "the source refuses CLIENT KILL, so it executes the waiting writes when the pause ends: stop it now"
     );
     Ok(())

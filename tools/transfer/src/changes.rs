@@ -2,6 +2,8 @@
 
 use bytes::Bytes;
 
+use crate::command::{Command, Key};
+
 /// Something that a log says has changed.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum LoggedChange {
@@ -11,9 +13,11 @@ pub enum LoggedChange {
         database: u64,
         /// The key's name.
         name: Bytes,
-        /// Whether the change may be only the expiry of the key or of its fields, which a copy repeats by itself.
-        may_be_expiry: bool,
+        /// What has changed it.
+        cause: Cause,
     },
+    /// A request of KV.ONCE has left this receipt.
+    Receipt(Receipt),
     /// A database was emptied.
     Flush {
         /// Its number.
@@ -28,6 +32,39 @@ pub enum LoggedChange {
     },
 }
 
+/// Why a key has changed.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Cause {
+    /// A command has written it, or the server has evicted it.
+    Write,
+    /// The key or some of its fields have expired. A copy repeats that by itself.
+    Expiry,
+    /// Either of these. Keyspace events do not tell them apart.
+    Unclear,
+}
+
+/// A receipt of KV.ONCE.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Receipt {
+    /// The smallest key of its request.
+    pub key: Key,
+    /// The id that the client has chosen.
+    pub id: Bytes,
+    /// The client's user.
+    pub user: Bytes,
+    /// The stored record, with its deadline and its reply.
+    pub record: Bytes,
+}
+
+impl Receipt {
+    /// The command that adds it to a database of another cluster.
+    pub fn into_command(self, database: u64) -> Command {
+        let Receipt { key, id, user, record } = self;
+        let args = vec!["KV.RECEIPT".into(), key.name, id, user, record, key.database.to_string().into()];
+        Command { database, args, change: None }
+    }
+}
+
 /// A callback that receives changes.
 pub type ChangeSink<'a> = dyn FnMut(LoggedChange) + 'a;
 
@@ -35,6 +72,9 @@ pub type ChangeSink<'a> = dyn FnMut(LoggedChange) + 'a;
 pub trait ChangeLog: Send {
     /// What messages call it.
     fn name(&self) -> &'static str;
+
+    /// Makes the next read pass on all receipts that the source has, and later reads the new ones. Only a cluster has any.
+    fn include_receipts(&mut self) {}
 
     /// Passes on each change that was acknowledged before this call, and after the first call that succeeded. A change is passed on once.
     ///

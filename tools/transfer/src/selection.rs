@@ -62,6 +62,11 @@ impl Selection {
         !self.patterns.is_empty()
     }
 
+    /// The patterns, of which a selected key matches one. There are none if all names are selected.
+    pub fn patterns(&self) -> impl Iterator<Item = &Bytes> {
+        self.patterns.iter()
+    }
+
     /// The pattern, if there is exactly one. A server can then match it.
     pub(crate) fn only_pattern(&self) -> Option<&Bytes> {
         self.patterns.first().filter(|_| self.patterns.len() == 1)

@@ -1,4 +1,4 @@
-"""Compares two local servers with ordinary commands, deadlines to the millisecond: compare_exactly.py PORT PORT
+"""Compares two local servers with ordinary commands, deadlines to the millisecond: compare_exactly.py PORT PORT [DATABASE DATABASE]
 
 The first one may be any node of a Redis Cluster, which stands for all its primaries.
 Keys and fields may expire meanwhile. Those whose deadline has passed after both sides were read count as absent.
@@ -88,8 +88,10 @@ def all_keys(client):
 
 def main():
     counts = collections.Counter()
-    source, copy = sys.argv[1:]
-    if connect(source, 0).info("cluster").get("cluster_enabled"):
+    source, copy, *databases = sys.argv[1:]
+    if databases:
+        pairs = [(connect(source, int(databases[0])), connect(copy, int(databases[1])))]
+    elif connect(source, 0).info("cluster").get("cluster_enabled"):
         pairs = [(redis.RedisCluster(host="127.0.0.1", port=int(source), socket_timeout=120), connect(copy, 0))]
     else:
         pairs = [(connect(source, database), connect(copy, database)) for database in range(2)]

@@ -11,6 +11,7 @@ mod existing;
 mod export;
 mod files;
 mod indexes;
+mod losses;
 mod redis_cluster;
 mod round_trip;
 mod scan;
@@ -19,6 +20,7 @@ mod settings;
 mod sources;
 mod switch;
 mod targets;
+mod teams;
 mod users;
 mod vector_sets;
 
@@ -177,9 +179,14 @@ impl Pair {
 
 /// Compares two servers with a program that shares no code with the import.
 fn compare_exactly(one: SocketAddr, other: SocketAddr) -> String {
+    compare_databases(one, other, &[])
+}
+
+/// The same for one database of each, if two are named.
+fn compare_databases(one: SocketAddr, other: SocketAddr, databases: &[&str]) -> String {
     let script = Path::new(env!("CARGO_MANIFEST_DIR")).join("e2e/backup/import/compare_exactly.py");
     let ports = [one, other].map(|address| address.port().to_string());
-    run(Command::new(interpreter(&requirements())).arg(script).args(ports), b"")
+    run(Command::new(interpreter(&requirements())).arg(script).args(ports).args(databases), b"")
 }
 
 fn start_redis8(scratch: &Scratch, name: &str, flags: &[&str]) -> Server {

@@ -45,8 +45,11 @@ fn a_second_team_arrives_in_another_database_and_leaves_while_the_first_writes()
     let mut export = start_export(&pair.cluster, target.address(), &["--follow", "--db", "2:0"]);
     export.wait_for("following");
     pair.node("FLUSHDB; SELECT 2; RPUSH list c; SETRANGE large 5000000 x; SET brief 1 PX 2500");
-    stop_writers(&mut export);
+    export.go_on();
+    export.wait_for("ready: the cluster has held back writes");
     pair.node("INCR unpaused");
+    // The log tells the expiry from a deletion, so this difference is no lost write.
+    call(target.address(), "SET brief moved");
     until("a key expires after ready", || (pair.node("SELECT 2; DBSIZE") == "OK 3").then_some(()));
     export.go_on();
     assert_has(&export.ends_with(Some(0)), "every selected key was compared");
@@ -63,7 +66,7 @@ fn keys_are_selected_by_patterns_and_a_late_write_to_them_is_noticed() {
     let flags = [&pair.url(), "--db", "0", "--match", "a:*", "--match", "b", "--existing", "delete"];
     assert_has(&pair.import(&flags[..7]).ends_with(Some(1)), "the cluster has keys already");
     let mut import = pair.import(&flags);
-    import.wait_for("comparing");
+    assert!(!import.wait_for("comparing").contains(" of "), "the source does not count the keys of a pattern");
     import.wait_for("following");
     pair.source("MSET a:3 3 y 4; RENAME x a:renamed; RENAME a:gone z; SET a:brief 1 PX 2500");
     stop_writers(&mut import);
@@ -81,12 +84,33 @@ fn keys_are_selected_by_patterns_and_a_late_write_to_them_is_noticed() {
     assert_has(&import.ends_with(Some(1)), "the cluster lacks them. The first one is DEL b");
 
     pair.node("DEL dstore:import; SELECT 5; SET a:5 5");
-    let mut export = start_export(&pair.cluster, pair.redis.address(), &["--follow", "--db", "0:7", "--match", "a:?"]);
+    let mut export = start_export(
+        &pair.cluster,
+        pair.redis.address(),
+        &["--follow", "--db", "0:7", "--match", "a:?", "--pause", "none"],
+    );
     export.wait_for("following");
+    assert_has(&export.output, "copying: 0 keys");
     stop_writers(&mut export);
     assert_eq!(sorted_keys(pair.redis.address(), 7), "a:1 a:3");
     pair.node("DEL a:3");
     assert_has(&export.ends_with(Some(1)), "the target lacks them. They changed a:3");
+}
+
+#[test]
+fn a_team_whose_keys_appear_during_the_import_is_not_paused() {
+    let pair = Pair::new("late-team", &[], &[]);
+    for flags in [&["--db", "0:1"][..], &["--db", "0:2", "--scan"]] {
+        pair.source("FLUSHALL; SET ours 1");
+        pair.node("DEL dstore:import");
+        let mut import = pair.import(&[&[pair.url().as_str()][..], flags].concat());
+        import.wait_for("following");
+        pair.source("SELECT 5; SET theirs 1");
+        import.go_on();
+        import.wait_for("stop the writers");
+        import.signal(Signal::TERM);
+        import.ends_with(None);
+    }
 }
 
 #[test]

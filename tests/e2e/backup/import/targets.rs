@@ -53,12 +53,27 @@ fn a_large_key_reaches_a_target_that_allows_one_slot_in_a_transaction() {
 }
 
 #[test]
-fn receipts_that_another_cluster_would_lack_are_named() {
+fn another_cluster_answers_the_repeat_of_a_request_from_its_receipt() {
     let [cluster, other] = ["export-receipts", "export-receipts-other"].map(|name| Plan::new(name).nodes(1).start());
-    call(cluster.address(0), "KV.ONCE id INCR counter");
-    until("the receipt is counted", || {
-        call(cluster.address(0), "INFO stats").contains("dstore_receipts:1").then_some(())
-    });
-    assert_has(&start_export(&cluster, other.address(0), &[]).ends_with(Some(1)), "--skip-receipts");
-    start_export(&cluster, other.address(0), &["--existing", "delete", "--skip-receipts"]).ends_with(Some(0));
+    let (source, target) = (cluster.address(0), other.address(0));
+    dstore_testkit::ranges::split(source, "m");
+    let (stored, followed) =
+        ("KV.ONCE 1 INCR a; KV.ONCE 2 INCR z", "MULTI; KV.ONCE 3 INCR a; INCR z; EXEC; KV.ONCE 4 LPOP list");
+    call(source, &format!("{stored}; SELECT 1; KV.ONCE 5 INCR other"));
+    let mut export = start_export(&cluster, target, &["--follow", "--db", "0:2"]);
+    export.wait_for("following");
+    call(source, followed);
+    export.switch();
+    assert_eq!(
+        call(target, &format!("SELECT 2; {stored}; RPUSH list x; {followed}")),
+        "OK 1 1 1 OK QUEUED QUEUED 2 2 nil"
+    );
+    assert_eq!(call(target, "SELECT 2; MGET a z; LLEN list; SELECT 1; KV.ONCE 5 DECR other"), "OK 2 2 1 OK -1");
+
+    start_export(&cluster, target, &["--db", "0"]).ends_with(Some(0));
+    assert_eq!(call(target, &format!("{stored}; MGET a z")), "1 1 2 2");
+
+    call(target, "ACL SETUSER default -kv.receipt");
+    assert_has(&start_export(&cluster, target, &["--db", "0:3"]).ends_with(Some(1)), "--skip-receipts");
+    start_export(&cluster, target, &["--db", "0:4", "--skip-receipts"]).ends_with(Some(0));
 }

@@ -8,6 +8,16 @@ use super::{LogPositions, NODE_LAG_TIMEOUT, decode_entries};
 use crate::level_20::{SHARDED_ERROR_CODE, begin_snapshot, check_no_recovery_since_term, fetch_range_start_keys};
 use crate::log_source::fetch_log_entries;
 
+/// Makes the node hand out the records of its only range. Returns false once the cluster has split.
+pub(super) fn freeze_only_range(client: &mut Client) -> anyhow::Result<bool> {
+    let ranges = match fetch_range_start_keys(client) {
+        Err(error) if has_error_code(&error, SHARDED_ERROR_CODE) => return Ok(false),
+        ranges => ranges?,
+    };
+    let [(range, _)] = ranges[..] else { bail!("it does not name one range") };
+    begin_snapshot(client, range).map(|_| true)
+}
+
 impl LogPositions {
     /// The position at the end of the only log. None once the cluster has split.
     pub(super) fn at_end_of_only_log(client: &mut Client) -> anyhow::Result<Option<LogPositions>> {

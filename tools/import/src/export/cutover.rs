@@ -1,7 +1,7 @@
 //! The last step of a live export: it pauses the cluster's writes, copies the last changes, and keeps checking that no write gets through
 //! while the operator moves the applications.
 //!
-//! A pause holds back all writes, so the switch of selected keys usually has none, and the operator stops their writers.
+//! The pause holds back only the writes of the selected keys. With `--pause none` there is none, and the operator stops their writers.
 //!
 //! A node that restarts or is cut off may miss the pause. So only the log shows that the cluster has accepted no write.
 
@@ -15,9 +15,7 @@ use super::options::ExportOptions;
 use super::preflight::target_clock_ahead_warning;
 use super::progress::{ExportPhase, LiveExportSummary};
 use crate::follow::POLL_INTERVAL;
-use crate::write_pause::{
-    PAUSE_DURATION, QUIET_TIME_MIN, STILL_WRITTEN_MESSAGE, WritePause, pause_server_writes, resume_server_writes,
-};
+use crate::write_pause::{PAUSE_DURATION, QUIET_TIME_MIN, STILL_WRITTEN_MESSAGE, WritePause};
 
 /// The last comparison is repeated at most so often, if writes that began before the pause end during it.
 const FINAL_COMPARISONS_MAX: usize = 10;
@@ -84,13 +82,14 @@ fn verify_and_pause(
     cluster: &mut Connection,
 ) -> anyhow::Result<WritePause> {
     verify_everything(mirror)?;
+    let scope = options.pause_scope();
     loop {
-        let error = match WritePause::begin_on([Connection::to_cluster(&options.cluster).fail_fast()].into()) {
+        let error = match WritePause::begin_on([Connection::to_cluster(&options.cluster).fail_fast()].into(), &scope) {
             Ok(pause) => return Ok(pause),
             Err(error) => error,
         };
         // The nodes that have confirmed the pause would stay paused.
-        resume_server_writes(cluster);
+        scope.resume(cluster);
         wait_while_blocked(mirror, format!("writes cannot be paused: {error:#}"))?;
         mirror.verify_remaining_keys()?;
     }
@@ -127,7 +126,7 @@ fn await_operator(
     let (mut confirmed_at, mut is_over) = (Instant::now(), false);
     loop {
         let caught_up = match pause {
-            Some(_) => renew_pause(mirror, cluster, is_over, &mut summary),
+            Some(pause) => renew_pause(mirror, cluster, pause, is_over, &mut summary),
             None => mirror.changes.catch_up_within(Duration::ZERO),
         };
         let has_target_restarted = caught_up.and_then(|()| mirror.has_target_restarted());
@@ -159,15 +158,15 @@ fn await_operator(
 fn renew_pause(
     mirror: &mut Mirror<'_>,
     cluster: &mut Connection,
+    pause: &WritePause,
     is_over: bool,
     summary: &mut LiveExportSummary,
 ) -> anyhow::Result<()> {
-    pause_server_writes(cluster)?;
+    pause.scope.pause(cluster)?;
     if !is_over {
         return mirror.changes.catch_up_within(Duration::ZERO);
     }
-    // The writes that are held back would run when the pause ends, and their clients would take them for stored.
-    summary.keeps_waiting_writes = cluster.call_if_supported(&["CLIENT", "KILL", "TYPE", "normal"])?.is_none();
-    // This needs several attempts, because the log's connection was closed too.
+    summary.keeps_waiting_writes = !pause.scope.disconnect_clients(cluster)?;
+    // This needs several attempts, because the log's connection may have been closed too.
     mirror.changes.catch_up_within(PAUSE_DURATION)
 }

@@ -22,6 +22,7 @@ use super::libraries::copy_libraries;
 use super::options::ExportOptions;
 use super::preflight::count_all_keys;
 use super::progress::{ExportLag, ExportOperator, ExportPhase, LiveExportSummary};
+use super::receipts::copy_receipts;
 use super::search::SearchCopier;
 use crate::collector::{ChangeCollector, Changes};
 use crate::follow::POLL_INTERVAL;
@@ -135,8 +136,11 @@ impl<'a> Mirror<'a> {
         }
     }
 
-    /// Copies the definitions and all keys that the cluster has.
+    /// Copies the definitions and all keys that the cluster has. Its receipts come with the next changes.
     pub(super) fn copy_everything(&mut self) -> anyhow::Result<()> {
+        if self.options.copies_receipts && self.sides.capabilities.is_dstore {
+            self.changes.include_receipts();
+        }
         self.copy_definitions()?;
         let keys_total = count_all_keys(&mut self.sides.cluster, &self.options.selection)?;
         self.summary.keys = 0;
@@ -224,7 +228,8 @@ impl<'a> Mirror<'a> {
 
     /// Copies the changes that were read from the log so far.
     pub(super) fn copy_collected_changes(&mut self) -> anyhow::Result<()> {
-        let Changes { mut keys, flushed_databases, has_definitions, loss, complete_until, .. } = self.changes.take()?;
+        let Changes { mut keys, receipts, flushed_databases, has_definitions, loss, complete_until, .. } =
+            self.changes.take()?;
         let mut loss = self.check_target()?.or(loss).or(self.loss.take());
         if loss.is_none() {
             // The log does not tell how many databases FLUSHALL has emptied.
@@ -245,6 +250,12 @@ impl<'a> Mirror<'a> {
             loss = self.check_target()?;
         }
         self.copy_changed_keys(&mut keys)?;
+        if let Some(refusal) = copy_receipts(&mut self.sides, receipts)? {
+            self.summary.lacks_receipts = true;
+            self.tell_once(format!(
+                "not copied: receipts of KV.ONCE, so the target would execute a repeat again: {refusal}"
+            ));
+        }
         self.complete_until = complete_until;
         Ok(())
     }

@@ -15,6 +15,7 @@
 //! | `copier`, `writes` | copy and compare keys; send writes to the target |
 //! | `batches` | works on several batches of keys at a time |
 //! | `libraries`, `search` | function libraries; search indexes, aliases and dictionaries |
+//! | `receipts` | the receipts of KV.ONCE, for another DSTORE |
 //! | `costly` | large keys, which are copied less often and lengthen the pause |
 //! | `mirror` | keeps the target up to date, and finds the keys that differ |
 //! | `cutover` | pauses the cluster's writes for the switch |
@@ -31,6 +32,7 @@ mod mirror;
 mod options;
 mod preflight;
 mod progress;
+mod receipts;
 mod search;
 mod writes;
 
@@ -79,7 +81,6 @@ pub fn export(
         mirror.follow_until_next_step()?;
     }
     let missing_users = preflight::find_missing_users(&mut mirror.sides.cluster, &mut mirror.sides.target)?;
-    let lacks_receipts = preflight::would_lose_receipts(&mut mirror.sides.cluster, &mirror.sides.capabilities)?;
     let summary = if options.follows {
         cutover::switch(options, &mut mirror)?
     } else {
@@ -87,5 +88,5 @@ pub fn export(
         mirror.verify_without_pause()?
     };
     let has_downgraded_streams = mirror.sides.capabilities.values.has_downgraded_streams();
-    Ok(LiveExportSummary { missing_users, lacks_receipts, has_downgraded_streams, ..summary })
+    Ok(LiveExportSummary { missing_users, has_downgraded_streams, ..summary })
 }

@@ -1,12 +1,14 @@
 //! The checks before a live export writes anything, and the warnings about what the target will lack.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use anyhow::{Context, bail, ensure};
 use dstore_resp::Reply;
 use dstore_resp_client::reply::{parse_integer, parse_number, parse_strings};
 use dstore_resp_client::{
-    Connection, FIRST_CONNECT_TIMEOUT, Target, cluster_time_ms, has_error_code, info_field, source_time_ms,
+    Connection, FIRST_CONNECT_TIMEOUT, Target, cluster_time_ms, has_error_code, info_field, is_permanent_error,
+    source_time_ms,
 };
 use dstore_transfer::command::{Command, Key, format_key_name};
 use dstore_transfer::rdb_format::DOWNGRADE_WARNING;
@@ -20,7 +22,6 @@ use super::search::read_other_names;
 use super::writes::send_write;
 use crate::applier::CHECKPOINT_KEY;
 use crate::definitions::SEARCH_LEFT_OUT_MESSAGE;
-use crate::write_pause::NO_PAUSE_MESSAGE;
 
 /// How far the target's clock may be ahead of the cluster's. Keys expire early by that time.
 const TARGET_CLOCK_AHEAD_MS_MAX: i64 = 2_000;
@@ -72,7 +73,7 @@ pub(super) fn check_and_warn(
     capabilities.values.check_no_harmful_values(cluster, selection)?;
     let mut lines = describe_missing_features(cluster, capabilities, selection)?;
     lines.extend(find_missing_users(cluster, target)?);
-    if would_lose_receipts(cluster, capabilities)? {
+    if capabilities.is_dstore && !options.copies_receipts {
         lines.push("not copied: the receipts of KV.ONCE. The target executes a repeated request again".to_owned());
     }
     for name in ["notify-keyspace-events", "maxmemory-policy"] {
@@ -92,13 +93,25 @@ pub(super) fn check_and_warn(
     }
     let warnings = [memory_warning(target)?, clock_warning];
     lines.extend(warnings.into_iter().flatten().map(|warning| format!("warning: {warning}")));
-    if options.follows && !options.pauses {
-        lines.push(NO_PAUSE_MESSAGE.to_owned());
-    } else if options.follows && cluster.call_if_supported(&["CLIENT", "PAUSE", "0", "WRITE"])?.is_none() {
-        lines.push("warning: the cluster refuses CLIENT PAUSE, which the switch needs".to_owned());
+    if options.follows {
+        lines.extend(pause_warning(options, cluster)?);
     }
     lines.iter().for_each(|line| operator.tell(line));
     Ok(())
+}
+
+/// A message if the switch will not pause writes, or cannot.
+fn pause_warning(options: &ExportOptions, cluster: &mut Connection) -> anyhow::Result<Option<String>> {
+    if !options.pauses {
+        return Ok(Some("the switch will pause no writes. It will ask you to stop the writers".to_owned()));
+    }
+    match options.pause_scope().pause_for(cluster, Duration::ZERO) {
+        Err(error) if is_permanent_error(&error) => Ok(Some(format!(
+            "warning: the cluster refuses the pause that the switch needs ({}). --pause chooses another one",
+            error.root_cause()
+        ))),
+        tried => tried.map(|()| None),
+    }
 }
 
 fn check_empty(target: &mut Connection, capabilities: &TargetCapabilities) -> anyhow::Result<()> {
@@ -218,12 +231,6 @@ pub(super) fn find_missing_users(cluster: &mut Connection, target: &mut Connecti
     let names = Vec::from_iter(missing.iter().take(USERS_SHOWN_MAX).map(|name| format_key_name(name))).join(", ");
     let message = format!("not copied: {} ACL users ({names}). Create them in the target from ACL LIST", missing.len());
     Ok((!missing.is_empty()).then_some(message))
-}
-
-/// Whether the cluster has receipts of KV.ONCE, and the target would accept repeats of their requests.
-pub(super) fn would_lose_receipts(cluster: &mut Connection, capabilities: &TargetCapabilities) -> anyhow::Result<bool> {
-    Ok(capabilities.is_dstore
-        && info_field(&cluster.info("stats")?, "dstore_receipts").is_some_and(|count| count != "0"))
 }
 
 fn memory_warning(target: &mut Connection) -> anyhow::Result<Option<String>> {

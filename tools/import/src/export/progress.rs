@@ -90,7 +90,7 @@ pub struct LiveExportSummary {
     pub written_meanwhile: CappedListing,
     /// A message about the users that the target lacks, or may lack. An export never copies users.
     pub missing_users: Option<String>,
-    /// Whether the target is a DSTORE, and lacks receipts of KV.ONCE that the cluster has. No command can write them.
+    /// Whether the target is a DSTORE, and has refused receipts of KV.ONCE.
     pub lacks_receipts: bool,
     /// Whether a stream has lost the ids of idempotent XADDs, or the marks of XNACK.
     pub has_downgraded_streams: bool,

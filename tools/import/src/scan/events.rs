@@ -4,7 +4,7 @@ use bytes::Bytes;
 use dstore_resp::Reply;
 use dstore_resp_client::reply::{parse_number, parse_strings};
 use dstore_resp_client::{Client, is_permanent_error};
-use dstore_transfer::changes::{ChangeLog, ChangeSink, LoggedChange};
+use dstore_transfer::changes::{Cause, ChangeLog, ChangeSink, LoggedChange};
 
 use crate::source::SourceServer;
 
@@ -75,11 +75,11 @@ fn parse_event(channel: &[u8], message: &[u8]) -> Option<LoggedChange> {
         _ => return None,
     };
     // The expiry of the last field of a hash is followed by `del`.
-    let may_be_expiry = matches!(event, b"expired" | b"hexpired" | b"del");
+    let cause = if matches!(event, b"expired" | b"hexpired" | b"del") { Cause::Unclear } else { Cause::Write };
     (event != b"keymiss").then_some(LoggedChange::Key {
         database: parse_number(database)?,
         name: Bytes::copy_from_slice(name),
-        may_be_expiry,
+        cause,
     })
 }
 

@@ -64,7 +64,7 @@ pub(super) struct LiveExportArgs {
     #[arg(long)]
     follow: bool,
 
-    /// The writes that the switch pauses in the cluster [default: all; with --db or --match, none]
+    /// The writes that the switch pauses in the cluster [default: those of the selected keys]
     #[arg(long, value_enum, requires = "follow")]
     pause: Option<PausedWrites>,
 
@@ -92,7 +92,7 @@ pub(super) struct LiveExportArgs {
     #[arg(long)]
     skip_users: bool,
 
-    /// Accept that another DSTORE lacks the receipts of KV.ONCE, and would execute a repeated request again
+    /// Do not give another DSTORE the receipts of KV.ONCE. It would then execute a repeated request again
     #[arg(long)]
     skip_receipts: bool,
 
@@ -131,7 +131,9 @@ impl LiveExportArgs {
         let options = ExportOptions {
             cluster,
             target,
-            pauses: self.pause.map_or(selection.is_everything(), |pause| pause == PausedWrites::All),
+            pauses: self.pause != Some(PausedWrites::None),
+            pauses_other_keys: self.pause == Some(PausedWrites::All),
+            copies_receipts: !self.skip_receipts,
             selection,
             deletes_existing: self.existing == Some(ExistingData::Delete),
             follows: self.follow,
@@ -139,7 +141,7 @@ impl LiveExportArgs {
             directory: self.work_dir.clone().unwrap_or_else(std::env::temp_dir),
             has_other_strings_in_redis,
         };
-        let summary = export(&options, log, &mut Terminal::new(self.follow)?)?;
+        let summary = export(&options, log, &mut Terminal::new(&options)?)?;
         let mut outcome = print_summary(&summary, &options);
         outcome.include(streams.judge(summary.has_downgraded_streams));
         if summary.missing_users.is_some() {
@@ -158,7 +160,7 @@ impl LiveExportArgs {
         }
         if summary.keeps_waiting_writes {
             outcome.lacks(
-                "the cluster refuses CLIENT KILL, so it executes the waiting writes when the pause ends: stop it now",
+                "the cluster refuses CLIENT KILL, so it executes the waiting writes when the pause ends: stop it, or those clients, now",
             );
         }
         Ok(outcome)
@@ -198,12 +200,14 @@ struct Terminal {
     next_step: Arc<AtomicBool>,
     /// The phase that was shown last, and whether it named costly keys.
     shown: Option<(Discriminant<ExportPhase>, bool)>,
+    /// False with patterns, because a server counts only all keys of a database.
+    knows_total: bool,
 }
 
 impl Terminal {
-    fn new(follows: bool) -> anyhow::Result<Terminal> {
+    fn new(options: &ExportOptions) -> anyhow::Result<Terminal> {
         let next_step = Arc::new(AtomicBool::new(false));
-        if follows {
+        if options.follows {
             signal_hook::flag::register(SIGUSR1, next_step.clone())?;
             let entered = next_step.clone();
             // The thread ends with the process, or when standard input ends.
@@ -213,7 +217,12 @@ impl Terminal {
                 }
             })?;
         }
-        Ok(Terminal { line: Arc::new(Mutex::new(ProgressLine::new())), next_step, shown: None })
+        Ok(Terminal {
+            line: Arc::new(Mutex::new(ProgressLine::new())),
+            next_step,
+            shown: None,
+            knows_total: !options.selection.has_patterns(),
+        })
     }
 }
 
@@ -240,9 +249,9 @@ impl ExportOperator for Terminal {
             }
         };
         if before != Some(kind) {
-            line.show_now(describe_phase(phase, &go_on()));
+            line.show_now(describe_phase(phase, self.knows_total, &go_on()));
         } else {
-            line.show(|_| describe_phase(phase, &go_on()));
+            line.show(|_| describe_phase(phase, self.knows_total, &go_on()));
         }
     }
 
@@ -265,8 +274,10 @@ fn lock(line: &Mutex<ProgressLine>) -> MutexGuard<'_, ProgressLine> {
 }
 
 /// One line of progress. `go_on` says how to ask for the next step.
-fn describe_phase(phase: &ExportPhase, go_on: &str) -> String {
+fn describe_phase(phase: &ExportPhase, knows_total: bool, go_on: &str) -> String {
     match phase {
+        ExportPhase::Copying { keys, .. } if !knows_total => format!("copying: {} keys", HumanCount(*keys)),
+        ExportPhase::Comparing { keys, .. } if !knows_total => format!("comparing: {} keys", HumanCount(*keys)),
         ExportPhase::Copying { keys, keys_total } => {
             format!("copying: {} of {} keys", HumanCount(*keys), HumanCount(*keys_total))
         }
@@ -320,7 +331,7 @@ fn print_summary(summary: &LiveExportSummary, options: &ExportOptions) -> Outcom
     missing_users.iter().for_each(|message| say(&format!("{message}\n")));
     say(match (options.follows && options.pauses, equal_at_ms) {
         (true, Some(_)) if !options.selection.is_everything() => {
-            "the cluster accepts writes again in 20 seconds, and they would not reach the target\n"
+            "keep the applications off the cluster: it accepts their writes again in 20 seconds, and these would not reach the target\n"
         }
         (true, Some(_)) => {
             "stop the cluster now: it accepts writes again in 20 seconds, and they would not reach the target\n"
