@@ -23,6 +23,7 @@ use anyhow::{anyhow, bail, ensure};
 use dstore_resp_client::{FailedSide, RETRY_TIMEOUT, is_permanent_error};
 use dstore_transfer::command::Command;
 use dstore_transfer::key_set::SpillingKeySet;
+use dstore_transfer::replicated::SILENT_CHANGES_MESSAGE;
 
 use crate::applier::TransactionApplier;
 use crate::checkpoint::Checkpoint;
@@ -367,7 +368,7 @@ impl LiveImport<'_> {
             self.wait_on_blocked_cutover(obstacle)?;
         }
         self.follower.unverified_keys().begin_cutover();
-        self.follower.unverified_keys().is_all |= compares_all || self.report.has_vector_sets();
+        self.follower.unverified_keys().is_all |= compares_all || self.report.has_silently_changing_keys();
         self.deadlines.set_postponing(false);
         let mut restorer =
             ExpiryRestorer::new(&self.options.target, self.deadlines.postponed_expiry_kinds(), self.follower.applier());
@@ -476,11 +477,8 @@ impl LiveImport<'_> {
 
     fn run_final_comparisons(&mut self) -> anyhow::Result<CappedListing> {
         if !self.can_compare {
-            if self.report.has_vector_sets() {
-                self.report.record_doubt(
-                    DoubtKind::Outdated,
-                    "without a comparison, vectors that VADD has replaced may be outdated",
-                );
+            if self.report.has_silently_changing_keys() {
+                self.report.record_doubt(DoubtKind::Outdated, SILENT_CHANGES_MESSAGE);
             }
             restore_postponed_expiries(
                 &self.options.target,

@@ -40,7 +40,7 @@ struct ReportState {
     doubts: Vec<Doubt>,
     /// The search indexes that the cluster had before the import.
     earlier_indexes: Vec<Bytes>,
-    has_vector_sets: bool,
+    has_silently_changing_keys: bool,
     overwritten: CappedListing,
     kept: CappedListing,
     loaded_or_kept: u64,
@@ -202,12 +202,12 @@ impl ImportReport {
     }
 
     pub(crate) fn record_silently_changing_key(&self) {
-        self.state().has_vector_sets = true;
+        self.state().has_silently_changing_keys = true;
     }
 
     /// Whether the source has sent a key that it may change without replicating the change.
-    pub(crate) fn has_vector_sets(&self) -> bool {
-        self.state().has_vector_sets
+    pub(crate) fn has_silently_changing_keys(&self) -> bool {
+        self.state().has_silently_changing_keys
     }
 
     pub(crate) fn set_preexisting_indexes(&self, names: Vec<Bytes>) {

@@ -26,7 +26,7 @@ use dstore_config::data_dir::sync_parent;
 use dstore_config::terminal::say;
 use dstore_storage::date::time;
 use dstore_storage_rocksdb::{RocksEngine, RocksOptions};
-use dstore_transfer::rdb_format::{DOWNGRADE_LOSS, DOWNGRADE_WARNING, RdbFormat};
+use dstore_transfer::rdb_format::{DOWNGRADE_LOSS, DOWNGRADE_WARNING, NEEDS_SEARCH_MESSAGE, RdbFormat};
 use indicatif::HumanCount;
 
 pub use self::by_node::NodeExport;
@@ -245,7 +245,7 @@ fn print_export_summary(written: &ExportSummary) -> Outcome {
         say(&format!("{count} keys are {servers}\n"));
     }
     if written.needs_search {
-        say("it has indexes, dictionaries or suggestions: a Redis without the search module needs --no-search\n");
+        say(&format!("{NEEDS_SEARCH_MESSAGE}\n"));
     }
     let downgraded = (&written.downgraded_streams, DOWNGRADE_WARNING);
     for (listing, what) in [downgraded].into_iter().chain(written.losses()) {

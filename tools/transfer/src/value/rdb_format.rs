@@ -12,6 +12,9 @@ pub const DOWNGRADE_WARNING: &str =
     "streams lose what only Redis 8.8 has: the ids of idempotent XADDs, and the marks of XNACK";
 /// The same, once it has happened.
 pub const DOWNGRADE_LOSS: &str = "streams have lost the ids of idempotent XADDs, or the marks of XNACK";
+/// What a summary says of a file with data of the search module.
+pub const NEEDS_SEARCH_MESSAGE: &str =
+    "it has indexes, dictionaries or suggestions: a Redis without the search module needs --no-search";
 
 /// An RDB format, named after the servers that load it. The formats of Redis are ordered from oldest to newest.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
