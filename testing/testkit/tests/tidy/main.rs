@@ -9,6 +9,7 @@ mod cycles;
 mod links;
 mod old_level;
 mod source;
+mod value_types;
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -38,6 +39,12 @@ const OTHER_QUESTIONS: &[old_level::Exception] = &[
     ("crates/range/src/range/requests.rs", "span().is_some()", "whether a peer has named the system range"),
     ("crates/range/src/replica/state_machine.rs", "shape.is_some()", "whether an entry changes the shape"),
     ("crates/range/src/replica/state_machine.rs", "shape.is_some()", "whether a batch changes the shape"),
+];
+
+/// Names of types and of their commands that mean something else.
+const OTHER_MEANINGS: &[value_types::Exception] = &[
+    ("tools/ctl/src/cluster/command.rs", "KV.CAS", "an example of a command that uses versions"),
+    ("tools/import/src/files.rs", "INCR", "a part of the name of an append-only file"),
 ];
 
 /// Crates that are handed time, seeds and bytes, and reach for nothing themselves.
@@ -112,6 +119,11 @@ fn functions_stay_short_enough_to_read_at_a_glance() {
 #[test]
 fn only_files_that_go_with_level_20_ask_whether_the_cluster_has_split() {
     assert_none(old_level::questions(rust_files(&text_files()), OTHER_QUESTIONS));
+}
+
+#[test]
+fn only_transfer_among_the_tools_names_a_type_of_value() {
+    assert_none(value_types::mentions(&Vec::from_iter(rust_files(&text_files())), OTHER_MEANINGS));
 }
 
 #[test]

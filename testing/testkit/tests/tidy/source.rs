@@ -14,6 +14,15 @@ pub(crate) struct Function {
 
 /// The text with comments, strings and character literals turned into spaces; newlines stay.
 pub(crate) fn mask(text: &str) -> String {
+    blank(text, true)
+}
+
+/// The text with only its comments turned into spaces.
+pub(crate) fn mask_comments(text: &str) -> String {
+    blank(text, false)
+}
+
+fn blank(text: &str, blanks_literals: bool) -> String {
     let bytes = text.as_bytes();
     let mut out = bytes.to_vec();
     let mut at = 0;
@@ -27,7 +36,7 @@ pub(crate) fn mask(text: &str) -> String {
             _ => at,
         };
         for byte in &mut out[at..end] {
-            if *byte != b'\n' {
+            if *byte != b'\n' && (blanks_literals || bytes[at] == b'/') {
                 *byte = b' ';
             }
         }
@@ -178,6 +187,11 @@ fn line_of(bytes: &[u8], at: usize) -> usize {
 
 /// The code without the bodies of `#[cfg(test)]` modules.
 pub(crate) fn production_code(masked: &str) -> String {
+    production_part(masked, masked)
+}
+
+/// The same parts of `text`, which has the positions of `masked`.
+pub(crate) fn production_part(text: &str, masked: &str) -> String {
     let bytes = masked.as_bytes();
     let (mut code, mut begin) = (String::new(), 0);
     for (at, _) in masked.match_indices("#[cfg(test)]") {
@@ -187,11 +201,11 @@ pub(crate) fn production_code(masked: &str) -> String {
                 .take(3)
                 .any(|line| line.trim_start().trim_start_matches("pub(crate) ").starts_with("mod "));
         if let (true, Some((open, close))) = (is_module, body(bytes, at + "#[cfg(test)]".len())) {
-            code.push_str(&masked[begin..open]);
+            code.push_str(&text[begin..open]);
             begin = close;
         }
     }
-    code + &masked[begin..]
+    code + &text[begin..]
 }
 
 /// How many lines of the file are production code.
