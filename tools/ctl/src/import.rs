@@ -346,6 +346,9 @@ fn format_import_progress(progress: &ImportPhase, since: Duration, go_on: &str) 
         ImportPhase::Comparing { keys, keys_total } => {
             format!("comparing: {} of {} keys", HumanCount(*keys), HumanCount(*keys_total))
         }
+        ImportPhase::ScanningCluster { keys } => {
+            format!("looking for keys that only the cluster has: {} checked", HumanCount(*keys))
+        }
         ImportPhase::Following(following) => format!(
             "following: {} changes, {} behind{}. When your applications can move, {go_on}",
             HumanCount(following.changes),

@@ -43,6 +43,11 @@ pub enum ImportPhase {
         /// Total keys of the source.
         keys_total: u64,
     },
+    /// The cluster is being searched for keys that the source lacks.
+    ScanningCluster {
+        /// The cluster's keys that were looked up so far.
+        keys: u64,
+    },
     /// The source's replication stream is being applied to the cluster.
     Following(ReplicationProgress),
     /// The expiry times that were postponed during the import are being reset to their original values.

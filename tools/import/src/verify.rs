@@ -117,12 +117,14 @@ impl KeyVerificationRound<'_, '_> {
     }
 
     fn find_keys_absent_from_source(&mut self) -> anyhow::Result<()> {
-        let mut scan = self.follower.applier().scan_of_selected_keys();
+        let (mut scan, mut keys) = (self.follower.applier().scan_of_selected_keys(), 0);
         while let Some((database, mut names)) = scan.next_key_page(&mut self.sides.cluster)? {
             names.retain(|name| database != 0 || name != CHECKPOINT_KEY);
             if names.is_empty() {
                 continue;
             }
+            keys += names.len() as u64;
+            self.operator.show(&ImportPhase::ScanningCluster { keys });
             let exist = self.sides.exist_in_source(database, &names)?;
             for (name, _) in names.into_iter().zip(exist).filter(|(_, exists)| !exists) {
                 self.extra.insert(Key { database, name })?;

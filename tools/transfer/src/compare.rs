@@ -4,7 +4,7 @@
 //! different times: a key or field that has expired by the end of both reads counts as absent on both.
 
 use std::fs::File;
-use std::io::{Seek, Write};
+use std::io::{BufWriter, Seek, Write};
 use std::ops::Range;
 
 use anyhow::Context;
@@ -91,11 +91,15 @@ pub fn download_dumps(
     mut file: &File,
 ) -> anyhow::Result<Vec<Option<FetchedValue>>> {
     let deadlines = request_expiries_and_dumps(client, lookup, is_exact)?;
+    let (mut end, mut output) = (file.stream_position()?, BufWriter::new(file));
     let fetch = |deadline: ExpiryReply| {
-        let start = file.stream_position()?;
+        let start = end;
         lookup.skip_asking_reply(client)?;
-        let other = client.read_reply_in_chunks(&mut |piece| Ok(file.write_all(piece)?))?;
-        let span = start..file.stream_position()?;
+        let other = client.read_reply_in_chunks(&mut |piece| {
+            end += piece.len() as u64;
+            Ok(output.write_all(piece)?)
+        })?;
+        let span = start..end;
         match (other, deadline) {
             (Some(other), _) if is_redirect(&other) => Ok(None),
             (None | Some(Reply::Null), ExpiryReply::Redirected) => Ok(None),
@@ -108,7 +112,9 @@ pub fn download_dumps(
             (Some(other), _) => Err(unexpected_reply_error(&other)),
         }
     };
-    deadlines.into_iter().map(fetch).collect()
+    let values = deadlines.into_iter().map(fetch).collect::<anyhow::Result<_>>()?;
+    output.flush()?;
+    Ok(values)
 }
 
 /// Reads the digests and expiry times of `keys` from the target cluster. Each key comes with a flag that says whether to try DUMP. If the

@@ -284,11 +284,13 @@ impl ScanImport<'_> {
             names.chunks(KEYS_PER_READ_BATCH).try_for_each(|names| self.compare_and_copy(database, names, round))?;
         }
         // No event may have told that the source has deleted a key.
-        let mut scan = self.copier.applier.scan_of_selected_keys();
+        let (mut scan, mut keys) = (self.copier.applier.scan_of_selected_keys(), 0);
         while !self.copier.applier.keeps_existing_keys()
             && let Some((database, mut names)) = scan.next_key_page(&mut self.copier.sides.cluster)?
         {
             names.retain(|name| database != 0 || name != CHECKPOINT_KEY);
+            keys += names.len() as u64;
+            self.operator.show(&ImportPhase::ScanningCluster { keys });
             let exist = self.copier.sides.exist_in_source(database, &names)?;
             let absent = names.into_iter().zip(exist).filter(|(_, exists)| !exists).map(|(name, _)| name);
             let absent = Vec::from_iter(absent);
