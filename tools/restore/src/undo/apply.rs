@@ -12,6 +12,7 @@ use bytes::Bytes;
 use dstore_resp_client::Target;
 use dstore_transfer::ValueType;
 use dstore_transfer::command::Key;
+use dstore_transfer::key_set::SpillingKeySet;
 use dstore_transfer::merge::UndoSource as _;
 use dstore_transfer::old_value::BackedUpKeyMetadata;
 
@@ -53,7 +54,7 @@ pub(super) struct UndoWritePhase<'a> {
     pub(super) connections: usize,
     pub(super) tally: &'a Mutex<OutcomeCounts>,
     /// The keys that may have links, and were merged or brought back so far.
-    pub(super) linked_keys: Mutex<Vec<Key>>,
+    pub(super) linked_keys: Mutex<SpillingKeySet>,
 }
 
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
@@ -75,10 +76,11 @@ impl UndoWritePhase<'_> {
     }
 
     fn backfill_rules(&self, writer: &mut KeyReverter<'_>) -> anyhow::Result<()> {
-        let mut keys = lock(&self.linked_keys);
-        keys.sort();
-        for batch in keys.chunk_by(|a, b| a.database == b.database).flat_map(|it| it.chunks(UNDO_BATCH_KEYS_MAX)) {
-            for (key, written) in writer.backfill_rules(batch)? {
+        let batches = lock(&self.linked_keys).drain_batches()?;
+        for batch in batches {
+            let (database, names) = batch?;
+            let keys = Vec::from_iter(names.into_iter().map(|name| Key { database, name }));
+            for (key, written) in writer.backfill_rules(&keys)? {
                 match written {
                     Ok(buckets) => lock(self.tally).merges.buckets += buckets,
                     Err(why) => lock(self.tally).add(key.database.try_into()?, &key.name, &KeyOutcome::Failed(why)),
@@ -198,7 +200,7 @@ impl UndoWritePhase<'_> {
 
     /// Reverts keys in their own database. With `--into-db`, returns those that are not set back, and leaves their outcome open.
     fn revert_batch(&self, writer: &mut KeyReverter<'_>, db: u8, keys: UndoKeys) -> anyhow::Result<UndoKeys> {
-        let mut left = Vec::new();
+        let (mut left, mut linked) = (Vec::new(), Vec::new());
         writer.revert_keys(db.into(), keys, &mut |name, old, fate| {
             let is_left = old.is_some() && matches!(fate, KeyOutcome::Differs | KeyOutcome::Protected);
             if is_left {
@@ -206,12 +208,13 @@ impl UndoWritePhase<'_> {
             }
             let is_written = matches!(fate, KeyOutcome::Merged(_) | KeyOutcome::Added) && !self.rules.is_dry;
             if is_written && old.is_some_and(|old| ValueType::of(old.kind).has_links) {
-                lock(&self.linked_keys).push(Key { database: db.into(), name: name.clone() });
+                linked.push(Key { database: db.into(), name: name.clone() });
             }
             if !is_left || self.relocation.is_none() {
                 lock(self.tally).add(db, name, &fate);
             }
         })?;
+        linked.into_iter().try_for_each(|key| lock(&self.linked_keys).insert(key))?;
         for (name, old) in left.iter().filter(|_| self.relocation.is_none()) {
             if old.as_ref().map_or(Ok(false), |old| self.state.is_unharmed(db, name, old))? {
                 lock(self.tally).unharmed_keys += 1;

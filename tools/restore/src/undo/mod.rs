@@ -44,6 +44,7 @@ use dstore_storage::date::time;
 use dstore_storage::layout::Stamp;
 use dstore_storage_rocksdb::{RocksEngine, RocksOptions};
 use dstore_transfer::ValueType;
+use dstore_transfer::key_set::SpillingKeySet;
 use dstore_transfer::merge::UndoSource as _;
 use indicatif::{HumanBytes, HumanCount};
 use signal_hook::consts::{SIGINT, SIGTERM};
@@ -471,7 +472,7 @@ impl Undo {
         later.catch_up(&rules.is_stopped, self.dry_run)?;
         let tally = Mutex::new(OutcomeCounts::new(old_keys, self.list || self.dry_run));
         let connections = self.connections.into();
-        let linked_keys = Mutex::default();
+        let linked_keys = Mutex::new(SpillingKeySet::new(&rules.directory)?);
         let apply = UndoWritePhase { target, state, scope, rules, relocation, connections, tally: &tally, linked_keys };
         let result = later.poll_archive_while_running(&rules.is_stopped, &mut outcome, || {
             apply.run(self.remove_newer)?;
