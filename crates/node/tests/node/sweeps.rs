@@ -1,6 +1,8 @@
 //! Sweeps of long members: they are removed, and no entry exceeds its limit.
 
 use dstore_node::NodeLimits;
+use dstore_storage::layout::local;
+use dstore_storage::{RangeId, Reader};
 
 use crate::driver::{Driver, limits};
 
@@ -95,4 +97,26 @@ fn members_that_were_removed_in_bulk_are_swept_after_a_restart_unnoticed_by_watc
     driver.run(client, "MULTI");
     driver.run(client, "ZREM z member7 member8");
     assert!(driver.run(client, "EXEC").contains(":1"));
+}
+
+/// Lets two keys expire, and sends a request in the same turn as their sweep. Returns how many operations the entry marks as the sweep's.
+fn marked_ops(mut driver: Driver, request: &str) -> Option<u32> {
+    let client = driver.connect();
+    assert_eq!(driver.run(client, "MSETEX 2 a 1 b 1 PX 50"), ":1");
+    driver.now.wall_us += 200_000;
+    driver.now.mono = driver.now.mono + std::time::Duration::from_millis(200);
+    driver.node.handle_timeout(driver.now).unwrap();
+    assert_eq!(driver.run(client, request), "+OK");
+    assert_eq!(driver.run(client, "DBSIZE"), ":1");
+    driver.node.write_back_all().unwrap();
+    let mark = driver.engine.get(&local::swept_key(RangeId(1))).unwrap()?;
+    Some(mark.iter().map(|bits| bits.count_ones()).sum())
+}
+
+#[test]
+fn the_mark_of_a_sweep_leaves_out_a_key_that_a_client_writes_in_the_same_entry() {
+    let all = marked_ops(Driver::new(), "SET other 1").unwrap();
+    assert!(all >= 4, "two heads, and their records in the expiry index");
+    assert_eq!(marked_ops(Driver::new(), "SET a 2"), Some(all - 1));
+    assert_eq!(marked_ops(Driver::at_level_20(limits()), "SET other 1"), None);
 }
