@@ -37,7 +37,7 @@ use crate::progress::{CappedListing, DoubtKind, ImportOperator, ImportPhase, Imp
 use crate::report::ImportReport;
 use crate::source::{PsyncRefused, ReplicationLink, SourceServer};
 use crate::verify::KeyVerificationRound;
-use crate::write_pause::{NO_PAUSE_MESSAGE, QUIET_TIME_MIN, STILL_WRITTEN_MESSAGE, WritePause, pause_server_writes};
+use crate::write_pause::{NO_PAUSE_MESSAGE, PauseScope, QUIET_TIME_MIN, STILL_WRITTEN_MESSAGE, WritePause};
 use crate::{attach, indexes, preflight, scan};
 
 /// With at most this many unverified keys left, the final comparison is short enough to run while writes are paused.
@@ -451,7 +451,7 @@ impl LiveImport<'_> {
             false => None,
         };
         if self.pauses {
-            source.members().iter_mut().try_for_each(|member| pause_server_writes(&mut member.connection))?;
+            source.members().iter_mut().try_for_each(|member| PauseScope::AllKeys.pause(&mut member.connection))?;
         } else {
             std::thread::sleep(QUIET_TIME_MIN);
         }

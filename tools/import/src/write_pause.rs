@@ -157,7 +157,3 @@ fn pause_writes_on_all_servers(
     }
     Ok(paused)
 }
-
-pub(crate) fn pause_server_writes(server: &mut Connection) -> anyhow::Result<()> {
-    PauseScope::AllKeys.pause(server)
-}
