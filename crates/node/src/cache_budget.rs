@@ -2,7 +2,7 @@
 //!
 //! Segments get what they use, up to three quarters, and records get the rest. Other threads load segments, so the records give way a little later.
 //! Segments that need more borrow it from the engine, whose cache would hold the same pages in a slower form.
-//! The index of the log entries that are kept for an archive takes its memory from the records.
+//! The parsed definitions of indexes, and the index of the log entries that are kept for an archive, take their memory from the records.
 
 use dstore_storage::Engine;
 
@@ -21,8 +21,8 @@ pub(crate) struct CacheBudget {
     bytes_max: usize,
     /// The size of the cluster's indexes. The cache does not know which segments are deleted, and must not fill up with them.
     index_bytes: usize,
-    /// The memory of the log entries that are kept for an archive.
-    log_bytes: usize,
+    /// The memory of the definitions, and of the log entries that are kept for an archive.
+    other_bytes: usize,
     sizes: Option<CacheSizes>,
 }
 
@@ -36,7 +36,7 @@ struct CacheSizes {
 
 impl CacheBudget {
     pub(crate) fn new(bytes_max: usize) -> CacheBudget {
-        CacheBudget { bytes_max, index_bytes: 0, log_bytes: 0, sizes: None }
+        CacheBudget { bytes_max, index_bytes: 0, other_bytes: 0, sizes: None }
     }
 
     /// Changes the budget, as clients take memory and return it.
@@ -50,7 +50,8 @@ impl CacheBudget {
         let reported: u64 = ranges.reports().iter().map(|reported| reported.report.index_bytes).sum();
         self.index_bytes =
             reported.max(ranges.user_ranges().map(dstore_range::Range::search_index_bytes).sum()) as usize;
-        self.log_bytes = ranges.archive_retention().memory_bytes();
+        self.other_bytes =
+            ranges.resources().pool.segments.definition_bytes() + ranges.archive_retention().memory_bytes();
         // What the engine can lend changes. Forgetting the sizes makes `divide` ask it again.
         self.sizes.take_if(|sizes| sizes.lacking > 0);
         self.divide(ranges);
@@ -80,7 +81,7 @@ impl CacheBudget {
         let used = (segment_bytes.saturating_sub(1) / step).min(useful);
         let wanted = useful.min(used + HEADROOM_STEPS);
         CacheSizes {
-            records: self.bytes_max.saturating_sub((used.min(SEGMENT_STEPS_MAX) + self.log_bytes / step) * step),
+            records: self.bytes_max.saturating_sub((used.min(SEGMENT_STEPS_MAX) + self.other_bytes / step) * step),
             segments: wanted.min(SEGMENT_STEPS_MAX) * step,
             lacking: wanted.saturating_sub(SEGMENT_STEPS_MAX) * step,
         }

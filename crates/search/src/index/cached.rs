@@ -1,10 +1,8 @@
 //! Finds a parsed [`IndexDefinition`] in the node's cache, in a time that does not grow with the definition.
 
-use std::hash::BuildHasher;
 use std::sync::Arc;
 
-use bytes::Bytes;
-use foldhash::quality::FixedState;
+use bytes::{Buf, Bytes};
 
 use super::IndexDefinition;
 use crate::error::Error;
@@ -14,28 +12,43 @@ use crate::segment::SegmentCache;
 const MEMORY_PER_STORED_BYTE: usize = 12;
 const MEMORY_PER_PART_BYTES: usize = 1000;
 
-/// So many bytes at each end of a stored definition choose its slot in the cache. The first ones include the name of the index.
-const SAMPLE_BYTES: usize = 512;
+/// While an index is built anew, searches also use the definitions of its old sections.
+const VERSIONS_MAX: usize = 3;
 
-/// A definition with the bytes that it was parsed from.
-struct Parsed {
+/// A definition up to this length may as well be sent whole.
+const SHORT_BYTES_MAX: usize = 1 << 10;
+
+/// One version of a definition, with the bytes that it was parsed from. The cache has those of an index together, the newest first.
+#[derive(Clone)]
+struct Version {
     stored: Bytes,
     index: Arc<IndexDefinition>,
+}
+
+impl Version {
+    fn memory_bytes(&self) -> usize {
+        let parts = 1 + self.index.schema.fields.len() + self.index.synonyms.len();
+        MEMORY_PER_STORED_BYTE * self.stored.len() + MEMORY_PER_PART_BYTES * parts
+    }
 }
 
 /// Stands for a long definition in a message to a node that has probably parsed it.
 #[derive(Clone, PartialEq, Eq, prost::Message)]
 pub struct DefinitionDigest {
-    #[prost(fixed64, tag = 1)]
-    slot: u64,
+    #[prost(bytes = "bytes", tag = 1)]
+    name: Bytes,
     #[prost(bytes = "vec", tag = 2)]
     fingerprint: Vec<u8>,
 }
 
-/// Two definitions may share a slot. They then displace each other.
-fn slot_of(stored: &[u8]) -> u64 {
-    let sample = stored.len().min(SAMPLE_BYTES);
-    FixedState::default().hash_one((stored.len(), &stored[..sample], &stored[stored.len() - sample..]))
+/// The name of a stored definition, which is the second argument of its first command.
+fn name_in(stored: &[u8]) -> Option<&[u8]> {
+    let mut rest = stored.get(1 + size_of::<u32>()..)?;
+    let mut argument = || {
+        let length = rest.try_get_u32().ok()?;
+        rest.split_off(..length as usize)
+    };
+    argument().and_then(|_| argument())
 }
 
 impl IndexDefinition {
@@ -51,29 +64,41 @@ impl IndexDefinition {
         cache: &SegmentCache,
         before_parsing: impl FnOnce() -> Result<(), Error>,
     ) -> Result<Arc<IndexDefinition>, Error> {
-        let slot = slot_of(stored);
-        let index = match cache.definition::<Parsed>(slot) {
-            Some(cached) if std::ptr::eq(&cached.stored[..], &stored[..]) => return Ok(cached.index.clone()),
-            Some(cached) if cached.stored == stored => cached.index.clone(),
-            _ => Arc::new(before_parsing().and_then(|()| IndexDefinition::decode(stored))?),
+        let name = name_in(stored).unwrap_or_default();
+        let cached = cache.definitions::<Vec<Version>>(name);
+        let known = cached.as_deref().map_or(&[][..], Vec::as_slice);
+        if let Some(same) = known.iter().find(|it| std::ptr::eq(&it.stored[..], &stored[..])) {
+            return Ok(same.index.clone());
+        }
+        let (mut equal, others): (Vec<_>, Vec<_>) = known.iter().cloned().partition(|it| it.stored == stored);
+        let index = match equal.pop() {
+            Some(equal) => equal.index,
+            None => Arc::new(before_parsing().and_then(|()| IndexDefinition::decode(stored))?),
         };
-        let parts = 1 + index.schema.fields.len() + index.synonyms.len();
-        let bytes = MEMORY_PER_STORED_BYTE * stored.len() + MEMORY_PER_PART_BYTES * parts;
-        cache.insert_definition(slot, Arc::new(Parsed { stored: stored.clone(), index: index.clone() }), bytes);
+        let mut versions = vec![Version { stored: stored.clone(), index: index.clone() }];
+        versions.extend(others.into_iter().take(VERSIONS_MAX - 1));
+        while !versions.is_empty()
+            && !cache.insert_definitions(
+                name,
+                Arc::new(versions.clone()),
+                versions.iter().map(Version::memory_bytes).sum(),
+            )
+        {
+            versions.pop();
+        }
         Ok(index)
     }
 
-    /// None if the definition is so short that it may as well be sent whole.
+    /// None if the definition is short.
     pub fn digest(&self) -> Option<DefinitionDigest> {
-        let stored = self.encoded();
-        (stored.len() > 2 * SAMPLE_BYTES)
-            .then(|| DefinitionDigest { slot: slot_of(stored), fingerprint: self.fingerprint().into() })
+        (self.encoded().len() > SHORT_BYTES_MAX)
+            .then(|| DefinitionDigest { name: self.name.clone(), fingerprint: self.fingerprint().into() })
     }
 
     /// The definition with this digest, if the cache has it.
     pub fn find_cached(digest: &DefinitionDigest, cache: &SegmentCache) -> Option<Arc<IndexDefinition>> {
-        let index = cache.definition::<Parsed>(digest.slot)?.index.clone();
-        (digest.fingerprint == index.fingerprint()).then_some(index)
+        let versions = cache.definitions::<Vec<Version>>(&digest.name)?;
+        versions.iter().map(|it| &it.index).find(|index| digest.fingerprint == index.fingerprint()).cloned()
     }
 }
 
@@ -81,8 +106,7 @@ impl IndexDefinition {
 mod tests {
     use super::*;
 
-    /// Such definitions have the same length and the same ends.
-    fn with_middle_word(word: &'static str) -> Bytes {
+    fn with_synonym(word: &'static str) -> Bytes {
         let mut index = IndexDefinition::create(b"i", &["SCHEMA", "t", "TEXT"].map(Bytes::from)).unwrap();
         let others = (0..200).flat_map(|number| [format!("a{number}"), format!("z{number}")]).map(Bytes::from);
         index.update_synonyms(&Vec::from_iter(["group".into(), word.into()].into_iter().chain(others))).unwrap();
@@ -90,20 +114,22 @@ mod tests {
     }
 
     #[test]
-    fn definitions_that_share_a_slot_are_told_apart() {
-        let (cache, [moon, mars]) = (SegmentCache::new(16 << 20), ["moon", "mars"].map(with_middle_word));
-        assert_eq!(slot_of(&moon), slot_of(&mars));
-        let decode = |stored: &Bytes| IndexDefinition::decode_cached(stored, &cache, || Ok(())).unwrap();
-        let of_moon = decode(&moon).digest().unwrap();
-        assert_eq!(IndexDefinition::find_cached(&of_moon, &cache).unwrap().encode(), moon);
-        assert_eq!(decode(&mars).encode(), mars);
-        assert!(IndexDefinition::find_cached(&of_moon, &cache).is_none());
-        assert_eq!(decode(&moon).encode(), moon);
+    fn the_newest_versions_stay_as_far_as_they_fit() {
+        let all = ["moon", "mars", "vega", "lyra"].map(with_synonym);
+        for (bytes_max, kept) in [(16 << 20, [false, true, true, true]), (1 << 20, [false, false, false, true])] {
+            let cache = SegmentCache::new(bytes_max);
+            // The segments' share does not limit the definitions.
+            cache.resize(0);
+            let decode = |stored: &Bytes| IndexDefinition::decode_cached(stored, &cache, || Ok(())).unwrap();
+            let digests = all.each_ref().map(|stored| decode(stored).digest().unwrap());
+            let found = digests.map(|digest| IndexDefinition::find_cached(&digest, &cache).map(|it| it.encode()));
+            assert_eq!(found, std::array::from_fn(|at| kept[at].then(|| all[at].to_vec())));
+        }
     }
 
     #[test]
     fn a_definition_is_parsed_once_wherever_its_bytes_are() {
-        let (cache, stored) = (SegmentCache::new(16 << 20), with_middle_word("moon"));
+        let (cache, stored) = (SegmentCache::new(16 << 20), with_synonym("moon"));
         let first = IndexDefinition::decode_cached(&stored, &cache, || Ok(())).unwrap();
         for again in [stored.clone(), Bytes::copy_from_slice(&stored)] {
             assert!(Arc::ptr_eq(

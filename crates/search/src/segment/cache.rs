@@ -4,6 +4,7 @@
 //! from.
 
 use std::any::Any;
+use std::hash::Hash;
 use std::ops::Range;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
@@ -40,8 +41,6 @@ pub(super) enum CacheKey {
     Suffixes(u32),
     /// A value that is derived from index definitions, and belongs to no file.
     Definition,
-    /// The parsed definition in a slot.
-    Parsed(u64),
     /// The decoded fields of a document that is in no segment yet.
     Document,
 }
@@ -51,29 +50,47 @@ pub(super) type PageBundle = Vec<Vec<u8>>;
 
 /// A cached value with its size in bytes.
 type CacheEntry = (Arc<dyn Any + Send + Sync>, usize);
-type CacheEntries = Cache<(ContentHash, CacheKey), CacheEntry, SizeWeighter, FixedState>;
+type CacheEntries<K = (ContentHash, CacheKey)> = Cache<K, CacheEntry, SizeWeighter, FixedState>;
 
 #[derive(Clone)]
 struct SizeWeighter;
 
-impl Weighter<(ContentHash, CacheKey), CacheEntry> for SizeWeighter {
-    fn weight(&self, _: &(ContentHash, CacheKey), (_, bytes): &CacheEntry) -> u64 {
+impl<K> Weighter<K, CacheEntry> for SizeWeighter {
+    fn weight(&self, _: &K, (_, bytes): &CacheEntry) -> u64 {
         (ENTRY_OVERHEAD_BYTES + bytes) as u64
     }
 }
 
 /// A cache of segment pages. Clones share it. The default value caches nothing.
 #[derive(Clone, Debug, Default)]
-pub struct SegmentCache(Option<Arc<Mutex<CacheEntries>>>);
+pub struct SegmentCache(Option<Arc<Shared>>);
+
+#[derive(Debug)]
+struct Shared {
+    entries: Mutex<CacheEntries>,
+    /// By the names of their indexes. They are apart, since a small index may have a large definition.
+    definitions: Mutex<CacheEntries<Vec<u8>>>,
+}
+
+fn new_entries<K: Eq + Hash>(bytes_max: usize) -> Mutex<CacheEntries<K>> {
+    Mutex::new(Cache::with(bytes_max as u64, SizeWeighter, FixedState::default(), DefaultLifecycle::default()))
+}
 
 impl SegmentCache {
-    /// An empty cache of this size.
+    /// An empty cache of this size. Parsed definitions may take half as much again.
     pub fn new(bytes_max: usize) -> SegmentCache {
-        let items = Cache::with(bytes_max as u64, SizeWeighter, FixedState::default(), DefaultLifecycle::default());
-        SegmentCache(Some(Arc::new(Mutex::new(items))))
+        SegmentCache(Some(Arc::new(Shared {
+            entries: new_entries(bytes_max),
+            definitions: new_entries(bytes_max / 2),
+        })))
     }
 
-    /// The memory that the cached entries use, in bytes.
+    /// The memory that the parsed definitions use, in bytes.
+    pub fn definition_bytes(&self) -> usize {
+        self.lock_definitions().map_or(0, |items| items.weight() as usize)
+    }
+
+    /// The memory that the other entries use, in bytes.
     pub fn used_bytes(&self) -> usize {
         self.lock_entries().map_or(0, |items| items.weight() as usize)
     }
@@ -86,7 +103,11 @@ impl SegmentCache {
     }
 
     fn lock_entries(&self) -> Option<MutexGuard<'_, CacheEntries>> {
-        Some(self.0.as_ref()?.lock().unwrap_or_else(PoisonError::into_inner))
+        Some(self.0.as_ref()?.entries.lock().unwrap_or_else(PoisonError::into_inner))
+    }
+
+    fn lock_definitions(&self) -> Option<MutexGuard<'_, CacheEntries<Vec<u8>>>> {
+        Some(self.0.as_ref()?.definitions.lock().unwrap_or_else(PoisonError::into_inner))
     }
 
     /// Combines these pages into one cache entry and returns it, so that a reader of many pages needs only one lookup. `None` if a page is
@@ -121,16 +142,17 @@ impl SegmentCache {
         self.get_or_load((digest, CacheKey::Definition), derive)
     }
 
-    /// The parsed definition in a slot, unless it was evicted. The caller must check that it is the wanted one.
-    pub(crate) fn definition<T: Any + Send + Sync>(&self, slot: u64) -> Option<Arc<T>> {
-        self.lock_entries()?.get(&(ContentHash::default(), CacheKey::Parsed(slot)))?.0.clone().downcast().ok()
+    /// The parsed definitions of an index, unless they were evicted.
+    pub(crate) fn definitions<T: Any + Send + Sync>(&self, name: &[u8]) -> Option<Arc<T>> {
+        self.lock_definitions()?.get(name)?.0.clone().downcast().ok()
     }
 
-    /// Puts a parsed definition that takes `bytes` of memory into a slot.
-    pub(crate) fn insert_definition<T: Any + Send + Sync>(&self, slot: u64, definition: Arc<T>, bytes: usize) {
-        if let Some(mut items) = self.lock_entries() {
-            items.insert((ContentHash::default(), CacheKey::Parsed(slot)), (definition, bytes));
-        }
+    /// Replaces the parsed definitions of an index by some that take `bytes` of memory. False if they do not fit.
+    pub(crate) fn insert_definitions<T: Any + Send + Sync>(&self, name: &[u8], parsed: Arc<T>, bytes: usize) -> bool {
+        self.lock_definitions().is_some_and(|mut items| {
+            items.insert(name.to_vec(), (parsed, bytes));
+            items.contains_key(name)
+        })
     }
 
     /// The document that was inserted under this name, unless it was evicted. The caller must check that it is the wanted one.

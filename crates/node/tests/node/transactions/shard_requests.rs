@@ -197,7 +197,7 @@ fn damaged_shard_requests_and_answers_end_no_node() {
 fn synonyms_do_not_travel_with_a_search_unless_a_leader_lacks_them() {
     let cluster = &mut cut_cluster();
     fill(cluster);
-    let synonyms = format!("FT.SYNUPDATE all pets dog hound {}", super::fetches::many("unused#", 3000));
+    let synonyms = format!("FT.SYNUPDATE all pets dog hound {}", super::fetches::many("unused#", 2000));
     let sent_bytes = |cluster: &mut Cluster, lines: &str| {
         let mut bytes = 0;
         let reply =
