@@ -36,12 +36,12 @@ fn conflicts(cluster: &Cluster) -> u64 {
 fn reserving_cluster() -> Cluster {
     let mut cluster = cut_cluster();
     withhold_steps(&mut cluster);
-    begin_all(&mut cluster, (0..100).map(|number| format!("MSET b{number} 1 y{number} 1")));
+    begin_all(&mut cluster, (0..100).map(|number| format!("MSETEX 2 b{number} 1 y{number} 1 KEEPTTL")));
     let prepares = take_steps(&mut cluster);
     assert_eq!(run(&mut cluster, 1, "SET b0 0"), "+OK");
     heal(&mut cluster);
     deliver(&mut cluster, 1, &prepares);
-    assert_eq!(replies(&mut cluster, 3, 100), ["+OK"; 100]);
+    assert_eq!(replies(&mut cluster, 3, 100), [":1"; 100]);
     assert_nothing_is_left(&mut cluster);
     cluster.pass(ELECTION_TIMEOUT);
     withhold_envelopes(&mut cluster);
@@ -61,14 +61,14 @@ fn reserved(envelopes: &[Envelope]) -> Vec<&'static str> {
 #[test]
 fn a_batch_reserves_and_fetches_in_one_round_trip() {
     let cluster = &mut reserving_cluster();
-    begin_all(cluster, ["MSET a1 1 z1 1"]);
+    begin_all(cluster, ["MSETNX a1 1 z1 1"]);
     let first = take_envelopes(cluster);
     assert_eq!((first.len(), reserved(&first), first[0].fetches.len()), (1, vec!["a1"], 2));
     deliver_envelope(cluster, &first[0]);
     let second = take_envelopes(cluster).remove(0);
     assert!(second.fetches.is_empty() && second.steps.iter().all(|it| matches!(it.action, Some(Action::Prepare(_)))));
     deliver_envelope(cluster, &second);
-    assert_eq!(cluster.take_replies(3), ["+OK"]);
+    assert_eq!(cluster.take_replies(3), [":1"]);
 }
 
 #[test]
@@ -118,7 +118,7 @@ fn a_batch_stays_together_when_all_ranges_are_slow() {
     let cluster = &mut cut_cluster();
     withhold_envelopes(cluster);
     let mut prepares_of_wave = |wave: usize| {
-        begin_all(cluster, (0..20).map(|number| format!("MSET a{wave}-{number} 1 z{wave}-{number} 1")));
+        begin_all(cluster, (0..20).map(|number| format!("MSETNX a{wave}-{number} 1 z{wave}-{number} 1")));
         let (mut prepares, mut answered) = (0, Vec::new());
         for _ in 0..10 {
             // This is longer than a batch may take in an idle cluster.
@@ -131,7 +131,7 @@ fn a_batch_stays_together_when_all_ranges_are_slow() {
             }
             answered.extend(cluster.take_replies(3));
         }
-        assert_eq!(answered, ["+OK"; 20]);
+        assert_eq!(answered, [":1"; 20]);
         prepares
     };
     // The first wave cannot know that no range has failed. It halves the size of batches.
