@@ -67,6 +67,21 @@ fn without_dump_keys_are_read_by_commands_and_events_show_that_only_others_write
 }
 
 #[test]
+fn only_keys_that_the_import_has_written_are_deleted() {
+    let pair = Pair::new("scan-foreign", &[], &[]);
+    pair.source("MSET kept 1 deleted 1");
+    let mut import = pair.import(&[&pair.url(), "--scan"]);
+    import.wait_for("following");
+    pair.source("DEL deleted");
+    pair.node("SET foreign 1");
+    import.go_on();
+    import.wait_for("not ready: 1 keys differ");
+    import.go_on();
+    assert_has(&import.ends_with(Some(1)), "1 keys differ:\n  foreign in database 0");
+    assert_eq!(pair.node("MGET kept deleted foreign"), "1 nil 1");
+}
+
+#[test]
 fn kvrocks_is_copied_once_its_writers_stop_and_its_own_types_are_named() {
     let scratch = Scratch::new("import-kvrocks");
     let redis = start_redis_like(&kvrocks(&requirements()), &scratch, scratch.path(), &["--log-dir", "stdout"]);
@@ -112,4 +127,14 @@ fn all_primaries_of_a_redis_cluster_are_scanned() {
     set(2);
     import.switch();
     assert_eq!(call(cluster.address(0), "MGET a b c; CONFIG GET cluster-commands"), "2 2 2 cluster-commands yes");
+
+    call(cluster.address(0), "CONFIG SET cluster-commands no");
+    let flags = [&source.url(0), "--scan", "--db", "0:1"];
+    let mut import = Import::start_with(&flags, Stdio::null(), &cluster, cluster.scratch());
+    assert_has(&import.wait_for("warning: CLUSTER fails here"), "clients in cluster mode cannot connect");
+    import.wait_for("following");
+    import.go_on();
+    import.wait_for("ready");
+    import.go_on();
+    assert_has(&import.ends_with(Some(1)), "--skip-settings");
 }

@@ -4,8 +4,8 @@ use std::collections::BTreeSet;
 
 use bytes::Bytes;
 use dstore_resp_client::{info_field, is_permanent_error};
-use dstore_transfer::command::Command;
-use dstore_transfer::key_set::KEYS_PER_READ_BATCH;
+use dstore_transfer::command::{Command, Key};
+use dstore_transfer::key_set::{KEYS_PER_READ_BATCH, SpillingKeySet};
 use dstore_transfer::pages::{CopyDestination, PageSource as _};
 
 use crate::applier::TransactionApplier;
@@ -33,6 +33,8 @@ pub(super) struct ScanCopier<'a> {
     /// The commands with which the indexes were last created.
     indexes: Vec<Vec<Bytes>>,
     reported_losses: BTreeSet<String>,
+    /// The keys that this import has written. It deletes no others, because these may be another application's.
+    written: SpillingKeySet,
 }
 
 impl<'a> ScanCopier<'a> {
@@ -41,9 +43,9 @@ impl<'a> ScanCopier<'a> {
         mut sides: KeyComparer,
         applier: &'a mut TransactionApplier,
         deadlines: &'a ExpiryPostponer,
-    ) -> ScanCopier<'a> {
+    ) -> anyhow::Result<ScanCopier<'a>> {
         sides.reads_pages = true;
-        ScanCopier {
+        Ok(ScanCopier {
             options,
             sides,
             applier,
@@ -51,7 +53,8 @@ impl<'a> ScanCopier<'a> {
             loaded_libraries: Vec::new(),
             indexes: Vec::new(),
             reported_losses: BTreeSet::new(),
-        }
+            written: SpillingKeySet::new(&options.directory)?,
+        })
     }
 
     /// Copies all selected keys, and returns their number.
@@ -99,8 +102,30 @@ impl<'a> ScanCopier<'a> {
         self.applier.flush()
     }
 
+    /// Deletes the keys that this import has written, and the source no longer has. Returns whether there were any.
+    pub(super) fn delete_written_keys_that_source_lacks(&mut self) -> anyhow::Result<bool> {
+        let mut has_deleted = false;
+        for batch in self.written.drain_batches()? {
+            let (database, names) = batch?;
+            let (exist, mut absent) = (self.sides.exist_in_source(database, &names)?, Vec::new());
+            for (name, exists) in names.into_iter().zip(exist) {
+                if exists {
+                    self.written.insert(Key { database, name })?;
+                } else {
+                    absent.push(name);
+                }
+            }
+            let stale = self.compare(database, &absent)?;
+            stale.iter().for_each(|difference| self.applier.report().record_repaired_key(&difference.to_string()));
+            has_deleted |= !stale.is_empty();
+            self.copy_keys(database, &Vec::from_iter(stale.into_iter().map(|difference| difference.key.name)))?;
+        }
+        Ok(has_deleted)
+    }
+
     /// See [`DownloadedValue::write`]. A value without a payload is read with ordinary commands.
     fn write_value(&mut self, value: &DownloadedValue, file: &std::fs::File) -> anyhow::Result<Vec<Command>> {
+        self.written.insert(value.key.clone())?;
         let (ScanCopier { sides, applier, deadlines, options, .. }, key) = (&mut *self, &value.key);
         if value.fetched.refusal.is_none() {
             return value.write(file, applier, deadlines, &options.directory);

@@ -99,6 +99,8 @@ struct ScanImport<'a> {
     compared_from: Option<Observation>,
     /// The keys that still differed in the last round.
     different: SpillingKeySet,
+    /// The keys that only the cluster had in the last comparison of all keys.
+    extra: SpillingKeySet,
 }
 
 /// Copies a server by SCAN, and follows it until the operator has moved the applications. `pauses` says whether the switch should pause its
@@ -137,9 +139,10 @@ pub(crate) fn import_by_scan(
             restore_postponed_expiries(&options.target, PostponedExpiryKinds::KeysAndFields, applier, operator)?;
         }
     }
-    let (copier, different) =
-        (ScanCopier::new(options, sides, applier, deadlines), SpillingKeySet::new(&options.directory)?);
-    ScanImport { options, operator, report, copier, changes, has_events, pauses, compared_from: None, different }.run()
+    let copier = ScanCopier::new(options, sides, applier, deadlines)?;
+    let (different, extra) = (SpillingKeySet::new(&options.directory)?, SpillingKeySet::new(&options.directory)?);
+    ScanImport { options, operator, report, copier, changes, has_events, pauses, compared_from: None, different, extra }
+        .run()
 }
 
 fn publishes_all_events(sides: &mut KeyComparer) -> anyhow::Result<bool> {
@@ -271,6 +274,13 @@ impl ScanImport<'_> {
             self.compare_all_keys(&mut round)?;
             self.compared_from = Some(now);
         }
+        for batch in self.extra.drain_batches()? {
+            let (database, names) = batch?;
+            for difference in self.copier.compare(database, &names)? {
+                round.different.push(difference.to_string());
+                self.extra.insert(difference.key)?;
+            }
+        }
         self.copier.copy_libraries()?;
         self.copier.copy_indexes()?;
         Ok(round)
@@ -283,7 +293,7 @@ impl ScanImport<'_> {
             self.operator.show(&ImportPhase::Comparing { keys, keys_total: scan.keys_total.max(keys) });
             names.chunks(KEYS_PER_READ_BATCH).try_for_each(|names| self.compare_and_copy(database, names, round))?;
         }
-        // No event may have told that the source has deleted a key.
+        self.extra = SpillingKeySet::new(&self.options.directory)?;
         let (mut scan, mut keys) = (self.copier.applier.scan_of_selected_keys(), 0);
         while !self.copier.applier.keeps_existing_keys()
             && let Some((database, mut names)) = scan.next_key_page(&mut self.copier.sides.cluster)?
@@ -293,13 +303,12 @@ impl ScanImport<'_> {
             self.operator.show(&ImportPhase::ScanningCluster { keys });
             let exist = self.copier.sides.exist_in_source(database, &names)?;
             let absent = names.into_iter().zip(exist).filter(|(_, exists)| !exists).map(|(name, _)| name);
-            let absent = Vec::from_iter(absent);
-            for name in absent.iter().cloned() {
-                self.report
-                    .record_repaired_key(&format!("{}: only in the cluster, so it is deleted", Key { database, name }));
+            for name in absent {
+                self.extra.insert(Key { database, name })?;
             }
-            self.compare_and_copy(database, &absent, round)?;
         }
+        // No event may have told that the source has deleted a key.
+        round.has_copied |= self.extra.count() > 0 && self.copier.delete_written_keys_that_source_lacks()?;
         Ok(())
     }
 
