@@ -110,7 +110,7 @@ struct AcceptedLosses {
     #[arg(long)]
     skip_users: bool,
 
-    /// Accept that the cluster lacks settings of the source's modules, or that the source refuses to show them
+    /// Accept that the cluster lacks settings of the source's modules or answers CLUSTER differently, or that the source refuses to show them
     #[arg(long)]
     skip_settings: bool,
 }
@@ -171,6 +171,7 @@ impl Import {
             accepts_unreachable_source: self.accepted.allow_unreachable_source,
         };
         let mut terminal = TerminalOperator::new(matches!(options.source, Source::Server(_)))?;
+        terminal.knows_total = !options.selection.has_patterns();
         let events = Arc::new(ImportObserver::new(&terminal)?);
         let summary = import(&options, &mut terminal, events.clone());
         terminal.bar.finish_and_clear();
@@ -268,6 +269,8 @@ struct TerminalOperator {
     stage: Option<std::mem::Discriminant<ImportPhase>>,
     began: Instant,
     printed_at: Option<Instant>,
+    /// False with patterns, because a server counts only all keys of a database.
+    knows_total: bool,
 }
 
 impl TerminalOperator {
@@ -285,7 +288,7 @@ impl TerminalOperator {
         }
         let bar = ProgressBar::with_draw_target(None, ProgressDrawTarget::stderr_with_hz(4));
         bar.set_style(ProgressStyle::with_template("{msg}")?);
-        Ok(TerminalOperator { bar, next_step, stage: None, began: Instant::now(), printed_at: None })
+        Ok(TerminalOperator { bar, next_step, stage: None, began: Instant::now(), printed_at: None, knows_total: true })
     }
 }
 
@@ -302,13 +305,22 @@ impl ImportOperator for TerminalOperator {
             if self.printed_at.is_none_or(|printed_at| printed_at.elapsed() >= PROGRESS_INTERVAL) {
                 self.printed_at = Some(Instant::now());
                 let signal = format!("send SIGUSR1 to process {}", std::process::id());
-                self.bar
-                    .suspend(|| say(&format!("{}\n", format_import_progress(progress, self.began.elapsed(), &signal))));
+                self.bar.suspend(|| {
+                    say(&format!(
+                        "{}\n",
+                        format_import_progress(progress, self.knows_total, self.began.elapsed(), &signal)
+                    ))
+                });
             }
         } else if is_new || self.printed_at.is_none_or(|printed_at| printed_at.elapsed() >= Duration::from_millis(200))
         {
             self.printed_at = Some(Instant::now());
-            self.bar.set_message(format_import_progress(progress, self.began.elapsed(), "press Enter"));
+            self.bar.set_message(format_import_progress(
+                progress,
+                self.knows_total,
+                self.began.elapsed(),
+                "press Enter",
+            ));
         }
     }
 
@@ -318,7 +330,7 @@ impl ImportOperator for TerminalOperator {
 }
 
 /// Formats the import's progress as one line. `go_on` is the text that tells the operator how to start the next phase.
-fn format_import_progress(progress: &ImportPhase, since: Duration, go_on: &str) -> String {
+fn format_import_progress(progress: &ImportPhase, knows_total: bool, since: Duration, go_on: &str) -> String {
     match progress {
         ImportPhase::Waiting => "the source prepares its data".to_owned(),
         ImportPhase::Continuing => {
@@ -343,6 +355,7 @@ fn format_import_progress(progress: &ImportPhase, since: Duration, go_on: &str) 
                 HumanDuration(Duration::from_secs(((left as f64 / speed) as u32).into())),
             )
         }
+        ImportPhase::Comparing { keys, .. } if !knows_total => format!("comparing: {} keys", HumanCount(*keys)),
         ImportPhase::Comparing { keys, keys_total } => {
             format!("comparing: {} of {} keys", HumanCount(*keys), HumanCount(*keys_total))
         }
