@@ -13,7 +13,7 @@ use crate::backup::ranges::{Following, query};
 use crate::backup::{FILES, dstore, follow, next_millisecond};
 
 /// A cluster of one node, and the place of its backups.
-struct Site {
+pub(super) struct Site {
     node: Option<Server>,
     place: String,
     scratch: Scratch,
@@ -21,7 +21,7 @@ struct Site {
 
 impl Site {
     /// An empty cluster at level 20. Only a restore of the release's backup gives one without the release's program.
-    fn unsplit(name: &str) -> Site {
+    pub(super) fn unsplit(name: &str) -> Site {
         let scratch = Scratch::new(name);
         let archive = Path::new(env!("CARGO_MANIFEST_DIR")).join("releases/c7e4a0b6/backup.tar.xz");
         run(Command::new("tar").arg("-xf").arg(archive).arg("-C").arg(scratch.path()), b"");
@@ -41,7 +41,7 @@ impl Site {
         self.node = Some(Dstore::on(&self.scratch.path().join("node")).flags(&FILES).start(&self.scratch).unwrap());
     }
 
-    fn address(&self) -> std::net::SocketAddr {
+    pub(super) fn address(&self) -> std::net::SocketAddr {
         self.node.as_ref().unwrap().address()
     }
 

@@ -17,9 +17,9 @@ use dstore_storage::layout::library::{self, Table, catalog};
 use dstore_storage::layout::{key, local};
 use dstore_storage::snapshot::Records;
 use dstore_storage::{RangeId, WriteOp};
-use dstore_transfer::changes::{Cause, ChangeLog, ChangeSink, LoggedChange};
+use dstore_transfer::changes::{Cause, ChangeLog, ChangeSink, LoggedChange, StoredReceipts};
 
-use self::receipts::{as_receipt, read_stored_receipts};
+use self::receipts::as_receipt;
 use crate::connection::{dial, error_with_code};
 use crate::log_source::{
     ArchivedLogEnd, LOG_DIVERGED_ERROR_CODE, LOG_GONE_ERROR_CODE, fetch_commit_position, fetch_log_entries,
@@ -32,55 +32,28 @@ const NODE_LAG_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Reads a cluster's logs through one node, and takes the next node after an error.
 pub struct ChangedKeysReader {
-    target: Target,
-    cluster_id: String,
+    nodes: Nodes,
     client: Option<Client>,
-    /// The number of failed reads. It chooses the node.
-    failures: usize,
     /// How often in a row a node lacked the wanted entries.
     misses: usize,
     /// How far the logs are read. None before the first read, and after the logs were lost.
     logs: Option<LogPositions>,
     /// Why the logs were lost, until that is reported.
     loss: Option<&'static str>,
-    receipts: Receipts,
+    /// Whether the receipts of KV.ONCE in the logs are passed on.
+    includes_receipts: bool,
 }
 
-/// What the reader does with the receipts of KV.ONCE.
-#[derive(Clone, Copy, PartialEq)]
-enum Receipts {
-    Ignored,
-    /// The next read passes on all that are stored.
-    Due,
-    /// It passes on those in the logs.
-    Followed,
+/// The nodes of a cluster, which are used in turn.
+#[derive(Clone)]
+struct Nodes {
+    target: Target,
+    cluster_id: String,
+    /// The number of failed reads. It chooses the node.
+    failures: usize,
 }
 
-/// The last entry that was read of each range.
-#[derive(Default)]
-struct LogPositions {
-    indexes: LastLogIndexByRange,
-    /// The terms of these entries, as far as they are known.
-    terms: BTreeMap<u64, u64>,
-    /// The last timestamp that was read, as long as the cluster is unsplit.
-    single_range_stamp: Option<u64>,
-}
-
-impl ChangedKeysReader {
-    /// A reader that begins at its first read. It uses only nodes whose `INFO` has this id of a cluster.
-    pub fn new(target: Target, cluster_id: String) -> ChangedKeysReader {
-        ChangedKeysReader {
-            target,
-            cluster_id,
-            client: None,
-            failures: 0,
-            misses: 0,
-            logs: None,
-            loss: None,
-            receipts: Receipts::Ignored,
-        }
-    }
-
+impl Nodes {
     fn connect(&self) -> anyhow::Result<Client> {
         let addresses = &self.target.addresses;
         let address =
@@ -91,24 +64,44 @@ impl ChangedKeysReader {
         ensure!(id == Some(self.cluster_id.as_str()), "the node {address} belongs to another cluster");
         Ok(client)
     }
+}
+
+/// The last entry that was read of each range.
+#[derive(Default)]
+struct LogPositions {
+    indexes: LastLogIndexByRange,
+    /// The terms of these entries, as far as they are known.
+    terms: BTreeMap<u64, u64>,
+    /// The last timestamp that was read, as long as the cluster is unsplit.
+    single_range_stamp: Option<u64>,
+    /// Whether the reading has begun below feature level 21, where no entry marks the sweep's operations.
+    may_lack_marks: bool,
+}
+
+impl ChangedKeysReader {
+    /// A reader that begins at its first read. It uses only nodes whose `INFO` has this id of a cluster.
+    pub fn new(target: Target, cluster_id: String) -> ChangedKeysReader {
+        ChangedKeysReader {
+            nodes: Nodes { target, cluster_id, failures: 0 },
+            client: None,
+            misses: 0,
+            logs: None,
+            loss: None,
+            includes_receipts: false,
+        }
+    }
 
     fn read_through_one_node(&mut self, sink: &mut ChangeSink<'_>) -> anyhow::Result<()> {
         let is_new = self.client.is_none();
-        let mut client = self.client.take().map_or_else(|| self.connect(), Ok)?;
-        let is_wanted =
-            |change: &LoggedChange| self.receipts == Receipts::Followed || !matches!(change, LoggedChange::Receipt(_));
+        let mut client = self.client.take().map_or_else(|| self.nodes.connect(), Ok)?;
         let mut pass_on = |change: LoggedChange| {
-            if is_wanted(&change) {
+            if self.includes_receipts || !matches!(change, LoggedChange::Receipt(_)) {
                 sink(change);
             }
         };
         match &mut self.logs {
             Some(logs) => logs.read_to_end(&mut client, is_new, &mut pass_on)?,
             None => self.logs = Some(LogPositions::at_end(&mut client)?),
-        }
-        if self.receipts == Receipts::Due {
-            read_stored_receipts(&mut client, sink).context("the receipts of KV.ONCE")?;
-            self.receipts = Receipts::Followed;
         }
         // The loss is reported only now, so that the copy which it causes begins after the new position.
         if let Some(why) = self.loss.take() {
@@ -124,8 +117,9 @@ impl ChangeLog for ChangedKeysReader {
         "the cluster's log"
     }
 
-    fn include_receipts(&mut self) {
-        self.receipts = Receipts::Due;
+    fn include_receipts(&mut self) -> Option<Box<dyn StoredReceipts>> {
+        self.includes_receipts = true;
+        Some(Box::new(self.nodes.clone()))
     }
 
     fn read_changes(&mut self, sink: &mut ChangeSink<'_>) -> anyhow::Result<()> {
@@ -133,12 +127,12 @@ impl ChangeLog for ChangedKeysReader {
             self.misses = 0;
             return Ok(());
         };
-        self.failures += 1;
+        self.nodes.failures += 1;
         // A node that has installed a snapshot lacks entries that the others may have.
         self.misses += usize::from(has_error_code(&error, LOG_GONE_ERROR_CODE));
         if has_error_code(&error, LOG_DIVERGED_ERROR_CODE) {
             self.loss = Some("the cluster was recovered, and may have lost writes");
-        } else if self.misses >= self.target.addresses.len() {
+        } else if self.misses >= self.nodes.target.addresses.len() {
             self.loss = Some("the nodes no longer have the log that names the changed keys");
         }
         if self.loss.is_some() {
@@ -151,10 +145,12 @@ impl ChangeLog for ChangedKeysReader {
 impl LogPositions {
     /// The positions behind all writes that were acknowledged so far.
     fn at_end(client: &mut Client) -> anyhow::Result<LogPositions> {
-        if let Some(positions) = LogPositions::at_end_of_only_log(client)? {
-            return Ok(positions);
-        }
-        Ok(LogPositions { indexes: request_restore_point(client)?.0.indexes, ..LogPositions::default() })
+        let may_lack_marks = level_20::lacks_sweep_marks(client)?;
+        let positions = match LogPositions::at_end_of_only_log(client)? {
+            Some(positions) => positions,
+            None => LogPositions { indexes: request_restore_point(client)?.0.indexes, ..LogPositions::default() },
+        };
+        Ok(LogPositions { may_lack_marks, ..positions })
     }
 
     fn end_of(&self, range: u64) -> Option<ArchivedLogEnd> {
@@ -226,8 +222,11 @@ impl LogPositions {
 
     fn advance(&mut self, at: (u64, u64), entry: Option<&Entry>, sink: &mut ChangeSink<'_>) -> anyhow::Result<()> {
         advance_log_indexes(&mut self.indexes, at, entry).map_err(|why| anyhow!("in its logs, {why}"))?;
-        if let Some(entry) = entry {
-            report_changes(RangeId(at.0), &entry.ops, sink);
+        let Some(Entry { ops, stamp, .. }) = entry else { return Ok(()) };
+        let range = RangeId(at.0);
+        match sweep_mark(range, ops) {
+            [] if self.may_lack_marks => report_changes(ops, level_20::infer_causes(range, stamp.as_u64(), ops), sink),
+            mark => report_changes(ops, marked_causes(mark, ops), sink),
         }
         Ok(())
     }
@@ -244,13 +243,10 @@ fn decode_entries(entries: &Bytes) -> anyhow::Result<impl Iterator<Item = anyhow
 /// Passes on what an entry's operations change. A change of any record of a key counts, because consumer groups and the expiry times of
 /// fields change without the key's version.
 ///
-/// The entry marks the sweep's operations. Those on a head are an expiry, and the others only remove garbage. Below feature level 21 there
-/// are no marks, so all of them count as writes.
-fn report_changes(range: RangeId, ops: &[WriteOp], sink: &mut ChangeSink<'_>) {
+/// `causes` has the cause of each operation, or none if it only removes garbage.
+fn report_changes(ops: &[WriteOp], causes: impl IntoIterator<Item = Option<Cause>>, sink: &mut ChangeSink<'_>) {
     let (libraries, mut previous) = (library::key(Table::Libraries, b""), None);
-    let swept = sweep_mark(range, ops);
-    for (position, op) in ops.iter().enumerate() {
-        let cause = if local::is_swept(swept, position) { Cause::Expiry } else { Cause::Write };
+    for (op, cause) in ops.iter().zip(causes) {
         match op {
             WriteOp::DeleteRange { start, end } if key::is_users(start) => {
                 let flushed = key::databases_in(start, end).into_iter().flatten();
@@ -262,7 +258,7 @@ fn report_changes(range: RangeId, ops: &[WriteOp], sink: &mut ChangeSink<'_>) {
                 if key.starts_with(&libraries) || catalog::name(key).or(catalog::dictionary_name(key)).is_some() {
                     sink(LoggedChange::Definitions);
                 } else if let Ok(head) = key::head(key)
-                    && (cause == Cause::Write || head.len() == key.len())
+                    && let Some(cause) = cause
                     && previous.replace((head, cause)) != Some((head, cause))
                     && let Ok(user) = key::decode(head)
                 {
@@ -271,6 +267,16 @@ fn report_changes(range: RangeId, ops: &[WriteOp], sink: &mut ChangeSink<'_>) {
             }
         }
     }
+}
+
+/// The cause of each operation, by the entry's mark. The sweep's operations on a head are an expiry, and its others only remove garbage.
+fn marked_causes(mark: &[u8], ops: &[WriteOp]) -> impl Iterator<Item = Option<Cause>> {
+    ops.iter().enumerate().map(move |(position, op)| {
+        if !local::is_swept(mark, position) {
+            return Some(Cause::Write);
+        }
+        op.key().is_some_and(|key| key::is_head(key).unwrap_or(false)).then_some(Cause::Expiry)
+    })
 }
 
 /// The mark of the sweep's operations in an entry; empty if it has none.
@@ -297,7 +303,7 @@ mod tests {
             ops.insert(swept, mark);
         }
         let mut changes = Vec::new();
-        report_changes(RangeId(1), &ops, &mut |change| changes.push(change));
+        report_changes(&ops, marked_causes(sweep_mark(RangeId(1), &ops), &ops), &mut |change| changes.push(change));
         changes
     }
 

@@ -171,7 +171,6 @@ impl Import {
             accepts_unreachable_source: self.accepted.allow_unreachable_source,
         };
         let mut terminal = TerminalOperator::new(matches!(options.source, Source::Server(_)))?;
-        terminal.knows_total = !options.selection.has_patterns();
         let events = Arc::new(ImportObserver::new(&terminal)?);
         let summary = import(&options, &mut terminal, events.clone());
         terminal.bar.finish_and_clear();
@@ -269,8 +268,6 @@ struct TerminalOperator {
     stage: Option<std::mem::Discriminant<ImportPhase>>,
     began: Instant,
     printed_at: Option<Instant>,
-    /// False with patterns, because a server counts only all keys of a database.
-    knows_total: bool,
 }
 
 impl TerminalOperator {
@@ -288,7 +285,7 @@ impl TerminalOperator {
         }
         let bar = ProgressBar::with_draw_target(None, ProgressDrawTarget::stderr_with_hz(4));
         bar.set_style(ProgressStyle::with_template("{msg}")?);
-        Ok(TerminalOperator { bar, next_step, stage: None, began: Instant::now(), printed_at: None, knows_total: true })
+        Ok(TerminalOperator { bar, next_step, stage: None, began: Instant::now(), printed_at: None })
     }
 }
 
@@ -305,22 +302,13 @@ impl ImportOperator for TerminalOperator {
             if self.printed_at.is_none_or(|printed_at| printed_at.elapsed() >= PROGRESS_INTERVAL) {
                 self.printed_at = Some(Instant::now());
                 let signal = format!("send SIGUSR1 to process {}", std::process::id());
-                self.bar.suspend(|| {
-                    say(&format!(
-                        "{}\n",
-                        format_import_progress(progress, self.knows_total, self.began.elapsed(), &signal)
-                    ))
-                });
+                self.bar
+                    .suspend(|| say(&format!("{}\n", format_import_progress(progress, self.began.elapsed(), &signal))));
             }
         } else if is_new || self.printed_at.is_none_or(|printed_at| printed_at.elapsed() >= Duration::from_millis(200))
         {
             self.printed_at = Some(Instant::now());
-            self.bar.set_message(format_import_progress(
-                progress,
-                self.knows_total,
-                self.began.elapsed(),
-                "press Enter",
-            ));
+            self.bar.set_message(format_import_progress(progress, self.began.elapsed(), "press Enter"));
         }
     }
 
@@ -330,7 +318,7 @@ impl ImportOperator for TerminalOperator {
 }
 
 /// Formats the import's progress as one line. `go_on` is the text that tells the operator how to start the next phase.
-fn format_import_progress(progress: &ImportPhase, knows_total: bool, since: Duration, go_on: &str) -> String {
+fn format_import_progress(progress: &ImportPhase, since: Duration, go_on: &str) -> String {
     match progress {
         ImportPhase::Waiting => "the source prepares its data".to_owned(),
         ImportPhase::Continuing => {
@@ -355,8 +343,8 @@ fn format_import_progress(progress: &ImportPhase, knows_total: bool, since: Dura
                 HumanDuration(Duration::from_secs(((left as f64 / speed) as u32).into())),
             )
         }
-        ImportPhase::Comparing { keys, .. } if !knows_total => format!("comparing: {} keys", HumanCount(*keys)),
-        ImportPhase::Comparing { keys, keys_total } => {
+        ImportPhase::Comparing { keys, keys_total: None } => format!("comparing: {} keys", HumanCount(*keys)),
+        ImportPhase::Comparing { keys, keys_total: Some(keys_total) } => {
             format!("comparing: {} of {} keys", HumanCount(*keys), HumanCount(*keys_total))
         }
         ImportPhase::ScanningCluster { keys } => {

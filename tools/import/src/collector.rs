@@ -157,14 +157,19 @@ impl Shared {
     }
 
     fn read_log_within(&self, patience: Duration) -> anyhow::Result<()> {
-        let until = Instant::now() + patience;
-        loop {
-            match self.read_log() {
-                Err(error) if Instant::now() < until && !has_error_code(&error, "NOPERM") => {
-                    std::thread::sleep(RETRY_INTERVAL);
-                }
-                read => return read,
+        retry_within(patience, || self.read_log())
+    }
+}
+
+/// Repeats a read that fails. It begins no further attempt after the time `patience`.
+fn retry_within(patience: Duration, mut read: impl FnMut() -> anyhow::Result<()>) -> anyhow::Result<()> {
+    let until = Instant::now() + patience;
+    loop {
+        match read() {
+            Err(error) if Instant::now() < until && !has_error_code(&error, "NOPERM") => {
+                std::thread::sleep(RETRY_INTERVAL);
             }
+            read => return read,
         }
     }
 }
@@ -209,9 +214,15 @@ impl ChangeCollector {
         Ok(ChangeCollector { shared, directory: directory.to_owned(), patience: RETRY_TIMEOUT, _stop: stop })
     }
 
-    /// Collects all receipts of KV.ONCE that the source has at the next read, and the later ones.
-    pub(crate) fn include_receipts(&self) {
-        self.shared.log.lock().unwrap_or_else(PoisonError::into_inner).include_receipts();
+    /// Collects all receipts of KV.ONCE that the source has, and from now on the new ones. `count` gets the bytes of each reply.
+    ///
+    /// The thread keeps reading the log meanwhile. So a receipt may be collected twice, which does no harm.
+    pub(crate) fn include_receipts(&self, count: &mut dyn FnMut(u64)) -> anyhow::Result<()> {
+        let stored = self.shared.log.lock().unwrap_or_else(PoisonError::into_inner).include_receipts();
+        let Some(mut stored) = stored else { return Ok(()) };
+        let mut read = || stored.read(&mut |change| self.shared.collected().add(change), count);
+        // The first attempt may itself take longer than the patience.
+        read().or_else(|_| retry_within(self.patience, read)).context("cannot read the receipts of KV.ONCE")
     }
 
     /// Collects all changes that were acknowledged so far.

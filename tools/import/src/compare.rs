@@ -47,8 +47,8 @@ pub(crate) struct KeyComparer {
 pub(crate) struct SourceScan {
     /// One for each primary that is not fully scanned yet.
     scans: Vec<KeyspaceScan>,
-    /// The number of all keys in the selected databases.
-    pub(crate) keys_total: u64,
+    /// The number of selected keys. None with patterns, because a server counts only all keys of a database.
+    pub(crate) keys_total: Option<u64>,
 }
 
 /// A key that differs between the source and the cluster.
@@ -117,7 +117,7 @@ impl KeyComparer {
             let databases = BTreeSet::from_iter(listed.map(|(database, _)| database).chain([0]));
             scans.push(KeyspaceScan::new(databases, &self.selection));
         }
-        Ok(SourceScan { scans, keys_total })
+        Ok(SourceScan { scans, keys_total: (!self.selection.has_patterns()).then_some(keys_total) })
     }
 
     /// The next page of a scan of the source, with the database that its keys arrive in.

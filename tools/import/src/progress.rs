@@ -40,8 +40,8 @@ pub enum ImportPhase {
     Comparing {
         /// Keys compared so far.
         keys: u64,
-        /// Total keys of the source.
-        keys_total: u64,
+        /// Total keys of the source. None with patterns.
+        keys_total: Option<u64>,
     },
     /// The cluster is being searched for keys that the source lacks.
     ScanningCluster {

@@ -1,7 +1,6 @@
 //! Rewrites the source's replicated commands for the cluster: postpones their expiry times, and replaces forms that only a replica accepts.
 //! No command may change the cluster's users or settings.
 
-use bytes::Bytes;
 use dstore_rdb::seal_payload;
 use dstore_resp::{CommandFlags, Group, resolve};
 use dstore_transfer::command::Command;
@@ -52,7 +51,9 @@ pub(crate) fn translate_replicated_command(
         Err("it would move the keys that --existing keep keeps".to_owned())
     } else {
         // A malformed command stays as it is, and the cluster refuses it.
-        rewrite_command_args(&mut command.args, deadlines);
+        rewrite_for_client(&mut command.args, &|ms| deadlines.key_deadline_to_write(ms), &|ms| {
+            deadlines.field_deadline_to_write(ms)
+        });
         rewrite_restore_payload(&mut command, deadlines, applier.value_bytes_max())
     };
     result
@@ -79,13 +80,11 @@ fn rewrite_restore_payload(command: &mut Command, deadlines: &ExpiryPostponer, b
     Ok(())
 }
 
-fn rewrite_command_args(args: &mut Vec<Bytes>, deadlines: &ExpiryPostponer) {
-    rewrite_for_client(args, &|ms| deadlines.key_deadline_to_write(ms), &|ms| deadlines.field_deadline_to_write(ms));
-}
-
 #[cfg(test)]
 mod tests {
     use std::sync::Arc;
+
+    use bytes::Bytes;
 
     use super::*;
     use crate::deadlines::original_deadline_ms;
@@ -111,6 +110,11 @@ mod tests {
     fn every_form_of_a_deadline_is_postponed_and_nothing_else() {
         let deadlines = ExpiryPostponer::new(&ImportReport::new(Arc::new(Nobody)));
         deadlines.set_postponing(true);
+        let rewrite = |args: &mut Vec<Bytes>| {
+            rewrite_for_client(args, &|ms| deadlines.key_deadline_to_write(ms), &|ms| {
+                deadlines.field_deadline_to_write(ms)
+            });
+        };
         // A postponed time is shown with a plus.
         for (line, expected) in [
             ("set ex 5", "set ex 5"),
@@ -136,8 +140,8 @@ mod tests {
         ] {
             let mut args = command(line).args;
             // A truncated command must not cause a panic.
-            (1..args.len()).for_each(|length| rewrite_command_args(&mut args[..length].to_vec(), &deadlines));
-            rewrite_command_args(&mut args, &deadlines);
+            (1..args.len()).for_each(|length| rewrite(&mut args[..length].to_vec()));
+            rewrite(&mut args);
             let word = |arg: &Bytes| {
                 parse_number(arg)
                     .and_then(original_deadline_ms)

@@ -39,7 +39,7 @@ pub enum Cause {
     Write,
     /// The key or some of its fields have expired. A copy repeats that by itself.
     Expiry,
-    /// Either of these. Keyspace events do not tell them apart.
+    /// Either of these. Keyspace events do not tell them apart, nor does a log below feature level 21.
     Unclear,
 }
 
@@ -68,13 +68,25 @@ impl Receipt {
 /// A callback that receives changes.
 pub type ChangeSink<'a> = dyn FnMut(LoggedChange) + 'a;
 
+/// Reads the receipts that a cluster has stored. That may take long, so it uses another connection than the [`ChangeLog`].
+pub trait StoredReceipts {
+    /// Passes on the receipts of all requests that were acknowledged so far. `count` gets the bytes of each reply, and may sleep.
+    ///
+    /// # Errors
+    ///
+    /// A node has failed. The next call begins anew through another one.
+    fn read(&mut self, sink: &mut ChangeSink<'_>, count: &mut dyn FnMut(u64)) -> anyhow::Result<()>;
+}
+
 /// The logs of a cluster, or the keyspace events of a server.
 pub trait ChangeLog: Send {
     /// What messages call it.
     fn name(&self) -> &'static str;
 
-    /// Makes the next read pass on all receipts that the source has, and later reads the new ones. Only a cluster has any.
-    fn include_receipts(&mut self) {}
+    /// Makes the next reads pass on new receipts too, and returns a reader of the earlier ones. Only a cluster has any.
+    fn include_receipts(&mut self) -> Option<Box<dyn StoredReceipts>> {
+        None
+    }
 
     /// Passes on each change that was acknowledged before this call, and after the first call that succeeded. A change is passed on once.
     ///

@@ -57,6 +57,30 @@ impl CommandFile {
             Ok(command)
         })
     }
+
+    /// The same in batches, each with the one database of its commands. A batch ends once it has reached one of the limits.
+    pub fn read_batches(
+        self,
+        commands_max: usize,
+        bytes_max: usize,
+    ) -> impl Iterator<Item = io::Result<(u64, Vec<Command>)>> {
+        let mut commands = self.read().peekable();
+        std::iter::from_fn(move || {
+            Some(commands.next()?.map(|first| {
+                let (database, mut bytes) = (first.database, first.memory_bytes());
+                let mut batch = vec![first];
+                while batch.len() < commands_max
+                    && bytes < bytes_max
+                    && let Some(Ok(next)) =
+                        commands.next_if(|next| next.as_ref().is_ok_and(|next| next.database == database))
+                {
+                    bytes += next.memory_bytes();
+                    batch.push(next);
+                }
+                (database, batch)
+            }))
+        })
+    }
 }
 
 fn read_u64_le(file: &mut impl Read) -> io::Result<u64> {

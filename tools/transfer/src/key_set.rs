@@ -60,18 +60,36 @@ impl SpillingKeySet {
     /// Empties the set and returns its keys in batches. Each batch is a database number and the names of some keys in that database.
     pub fn drain_batches(&mut self) -> anyhow::Result<impl Iterator<Item = io::Result<(u64, Vec<Bytes>)>> + use<>> {
         self.spill()?;
-        let mut records = std::mem::replace(&mut self.earlier, CommandFile::new(&self.directory)?).read().peekable();
-        Ok(std::iter::from_fn(move || {
-            Some(records.next()?.map(|Command { database, args: mut names, .. }| {
-                while names.len() < KEYS_PER_READ_BATCH
-                    && let Some(Ok(next)) =
-                        records.next_if(|next| next.as_ref().is_ok_and(|next| next.database == database))
-                {
-                    names.extend(next.args);
-                }
-                (database, names)
-            }))
+        let records = std::mem::replace(&mut self.earlier, CommandFile::new(&self.directory)?);
+        Ok(records.read_batches(KEYS_PER_READ_BATCH, usize::MAX).map(|batch| {
+            batch.map(|(database, records)| (database, records.into_iter().flat_map(|record| record.args).collect()))
         }))
+    }
+
+    /// The keys that are in both sets. It reads `other` once for each part of this set that fits into memory.
+    pub fn intersection(&self, other: &SpillingKeySet) -> anyhow::Result<SpillingKeySet> {
+        let (mut both, mut keys) = (SpillingKeySet::new(&self.directory)?, self.keys().peekable());
+        while keys.peek().is_some() {
+            let (mut part, mut bytes) = (BTreeSet::new(), 0);
+            while bytes < MEMORY_BYTES_MAX
+                && let Some(key) = keys.next().transpose()?
+            {
+                bytes += key.name.len() + KEY_OVERHEAD_BYTES;
+                part.insert(key);
+            }
+            for key in other.keys() {
+                if let Some(key) = part.take(&key?) {
+                    both.insert(key)?;
+                }
+            }
+        }
+        Ok(both)
+    }
+
+    fn keys(&self) -> impl Iterator<Item = io::Result<Key>> {
+        let as_key = |mut record: Command| Key { database: record.database, name: record.args.swap_remove(0) };
+        let earlier = self.earlier.clone().read().map(move |record| record.map(as_key));
+        earlier.chain(self.recent.iter().cloned().map(Ok))
     }
 }
 
@@ -93,5 +111,18 @@ mod tests {
             batches.flat_map(|(database, names)| names.into_iter().map(move |name| Key { database, name })).eq(keys)
         );
         assert_eq!(set.count(), 0);
+    }
+
+    #[test]
+    fn an_intersection_includes_the_keys_on_disk_and_leaves_both_sets_whole() {
+        let key = |at: u64| Key { database: at % 3, name: format!("{at:<60000}").into() };
+        let [one, other] = [0..400, 200..600].map(|numbers| {
+            let mut set = SpillingKeySet::new(&std::env::temp_dir()).unwrap();
+            numbers.for_each(|at| set.insert(key(at)).unwrap());
+            set
+        });
+        for both in [one.intersection(&other), other.intersection(&one)] {
+            assert!(BTreeSet::from_iter(both.unwrap().keys().map(Result::unwrap)) == (200..400).map(key).collect());
+        }
     }
 }

@@ -11,6 +11,7 @@ mod existing;
 mod export;
 mod files;
 mod indexes;
+mod level_20;
 mod losses;
 mod redis_cluster;
 mod round_trip;

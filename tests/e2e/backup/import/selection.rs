@@ -98,6 +98,15 @@ fn keys_are_selected_by_patterns_and_a_late_write_to_them_is_noticed() {
 }
 
 #[test]
+fn an_export_by_pattern_says_that_idle_clients_stay_connected() {
+    let pair = Pair::new("idle-clients", &[], &[]);
+    pair.node("SET a:1 1");
+    let mut export = start_export(&pair.cluster, pair.redis.address(), &["--follow", "--match", "a:*"]);
+    export.wait_for("following");
+    assert_has(&export.switch(), "ACL SETUSER name off and CLIENT KILL USER name");
+}
+
+#[test]
 fn a_team_whose_keys_appear_during_the_import_is_not_paused() {
     let pair = Pair::new("late-team", &[], &[]);
     for flags in [&["--db", "0:1"][..], &["--db", "0:2", "--scan"]] {

@@ -73,6 +73,14 @@ fn another_cluster_answers_the_repeat_of_a_request_from_its_receipt() {
     start_export(&cluster, target, &["--db", "0"]).ends_with(Some(0));
     assert_eq!(call(target, &format!("{stored}; MGET a z")), "1 1 2 2");
 
+    call(target, "CONFIG SET receipts-max-bytes 1");
+    until("the receipts fill their budget", || {
+        (!call(target, "INFO stats").contains("dstore_receipts_bytes:0")).then_some(())
+    });
+    let output = start_export(&cluster, target, &["--db", "0:5"]).ends_with(Some(1));
+    assert_has(&output, "the target lacks receipts of KV.ONCE (OOM");
+    assert_eq!(call(target, "SELECT 5; MGET a z"), "OK 2 2");
+
     call(target, "ACL SETUSER default -kv.receipt");
     assert_has(&start_export(&cluster, target, &["--db", "0:3"]).ends_with(Some(1)), "--skip-receipts");
     start_export(&cluster, target, &["--db", "0:4", "--skip-receipts"]).ends_with(Some(0));

@@ -6,9 +6,10 @@ use dstore_resp::Reply;
 use dstore_resp_client::{Client, ErrorReply};
 use dstore_storage::layout::receipt;
 use dstore_storage::snapshot::records_in;
-use dstore_transfer::changes::{ChangeSink, LoggedChange, Receipt};
+use dstore_transfer::changes::{ChangeSink, LoggedChange, Receipt, StoredReceipts};
 use dstore_transfer::command::Key;
 
+use super::Nodes;
 use super::level_20::freeze_only_range;
 use crate::connection::parse_u64_array_reply;
 use crate::log_source::call_backup_subcommand;
@@ -26,15 +27,25 @@ pub(super) fn as_receipt(key: &[u8], record: &[u8]) -> Option<LoggedChange> {
     }))
 }
 
-/// Passes on the receipts of all requests that were acknowledged so far.
-pub(super) fn read_stored_receipts(client: &mut Client, sink: &mut ChangeSink<'_>) -> anyhow::Result<()> {
+impl StoredReceipts for Nodes {
+    fn read(&mut self, sink: &mut ChangeSink<'_>, count: &mut dyn FnMut(u64)) -> anyhow::Result<()> {
+        let read = self.connect().and_then(|mut client| read_stored_receipts(&mut client, sink, count));
+        read.inspect_err(|_| self.failures += 1)
+    }
+}
+
+fn read_stored_receipts(
+    client: &mut Client,
+    sink: &mut ChangeSink<'_>,
+    count: &mut dyn FnMut(u64),
+) -> anyhow::Result<()> {
     if freeze_only_range(client)? {
-        while read_chunk(client, sink)? {}
+        while read_chunk(client, sink, count)? {}
     } else {
         let [node, connection] = parse_u64_array_reply(call_backup_subcommand(client, "OPEN", &[])?)?;
         for (range, index) in request_restore_point(client)?.0.indexes {
             select_range(client, [node, connection, range, index])?;
-            while read_chunk(client, sink)? {
+            while read_chunk(client, sink, count)? {
                 // This keeps the other ranges frozen.
                 call_backup_subcommand(client, "OPEN", &[])?;
             }
@@ -58,12 +69,13 @@ fn select_range(client: &mut Client, frozen @ [.., range, index]: [u64; 4]) -> a
 }
 
 /// Returns false behind the last chunk.
-fn read_chunk(client: &mut Client, sink: &mut ChangeSink<'_>) -> anyhow::Result<bool> {
+fn read_chunk(client: &mut Client, sink: &mut ChangeSink<'_>, count: &mut dyn FnMut(u64)) -> anyhow::Result<bool> {
     let chunk = match call_backup_subcommand(client, "NEXT", &[])? {
         Reply::Bulk(chunk) => chunk,
         Reply::Null => return Ok(false),
         other => bail!("records are described by {other:?}"),
     };
     records_in(&chunk)?.into_iter().flatten().filter_map(|(key, record)| as_receipt(key, record)).for_each(sink);
+    count(chunk.len() as u64);
     Ok(true)
 }

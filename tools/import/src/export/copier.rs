@@ -133,14 +133,9 @@ impl KeyCopier {
         Ok(())
     }
 
-    /// The cluster's reply to TYPE for each key.
-    pub(super) fn read_types(&mut self, database: u64, names: &[Bytes]) -> anyhow::Result<Vec<Bytes>> {
-        read_type_names(&mut self.cluster, database, names)
-    }
-
     fn choose_routes(&mut self, database: u64, names: &[Bytes]) -> anyhow::Result<Vec<Item>> {
         let mut items = Vec::new();
-        for (name, type_name) in names.iter().zip(self.read_types(database, names)?) {
+        for (name, type_name) in names.iter().zip(read_type_names(&mut self.cluster, database, names)?) {
             let key = Key { database, name: name.clone() };
             let destination = self.destination(database);
             let route = if type_name == "none" {
@@ -285,7 +280,7 @@ impl KeyCopier {
 
     /// Compares keys, and describes those that differ. The two sides are read at different times.
     pub(super) fn compare(&mut self, database: u64, names: &[Bytes]) -> anyhow::Result<Vec<(Bytes, String)>> {
-        let types = self.read_types(database, names)?;
+        let types = read_type_names(&mut self.cluster, database, names)?;
         if self.destination(database) >= self.capabilities.databases {
             let existing = names.iter().zip(types).filter(|(_, type_name)| type_name != "none");
             return Ok(existing.map(|(name, _)| (name.clone(), "missing in the target".to_owned())).collect());

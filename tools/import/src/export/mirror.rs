@@ -13,6 +13,7 @@ use dstore_transfer::command::Key;
 use dstore_transfer::key_set::SpillingKeySet;
 use dstore_transfer::rate_limit::RateLimit;
 use dstore_transfer::scan::{KeyspaceScan, delete_selected_keys};
+use dstore_transfer::target::read_type_names;
 
 use super::batches::{Batch, ParallelBatches};
 use super::capabilities::check_no_eviction;
@@ -139,7 +140,7 @@ impl<'a> Mirror<'a> {
     /// Copies the definitions and all keys that the cluster has. Its receipts come with the next changes.
     pub(super) fn copy_everything(&mut self) -> anyhow::Result<()> {
         if self.options.copies_receipts && self.sides.capabilities.is_dstore {
-            self.changes.include_receipts();
+            self.collect_receipts()?;
         }
         self.copy_definitions()?;
         let keys_total = count_all_keys(&mut self.sides.cluster, &self.options.selection)?;
@@ -151,11 +152,27 @@ impl<'a> Mirror<'a> {
         })
     }
 
+    /// Reads the stored receipts at the allowed rate. Below feature level 21, the cluster may send all its data with them.
+    fn collect_receipts(&mut self) -> anyhow::Result<()> {
+        let rate = self.rate_limit();
+        let (mut began, mut bytes) = (Instant::now(), 0);
+        self.changes.include_receipts(&mut |reply_bytes| {
+            bytes += reply_bytes;
+            self.operator.show(&ExportPhase::ReadingReceipts { bytes });
+            rate.wait(began, reply_bytes);
+            began = Instant::now();
+        })
+    }
+
+    fn rate_limit(&self) -> RateLimit {
+        RateLimit::new(if self.is_verifying { 0 } else { self.options.bytes_per_second })
+    }
+
     /// Copies the keys that a scan of the cluster finds, at the allowed rate. `count` gets the number of copied keys after each batch.
     ///
     /// It stops early if the target has lost keys. The next `check_target` notices that too.
     fn copy_databases(&mut self, scan: KeyspaceScan, count: &mut dyn FnMut(&mut Self, u64)) -> anyhow::Result<()> {
-        let rate = RateLimit::new(if self.is_verifying { 0 } else { self.options.bytes_per_second });
+        let rate = self.rate_limit();
         let copy = move |sides: &mut KeyCopier, batch: &Batch| {
             let began = Instant::now();
             sides.copy(batch.database, &batch.names).inspect(|result| rate.wait(began, result.bytes))
@@ -251,10 +268,10 @@ impl<'a> Mirror<'a> {
         }
         self.copy_changed_keys(&mut keys)?;
         if let Some(refusal) = copy_receipts(&mut self.sides, receipts)? {
-            self.summary.lacks_receipts = true;
             self.tell_once(format!(
                 "not copied: receipts of KV.ONCE, so the target would execute a repeat again: {refusal}"
             ));
+            self.summary.receipts_refusal = Some(refusal);
         }
         self.complete_until = complete_until;
         Ok(())
@@ -328,7 +345,7 @@ impl<'a> Mirror<'a> {
     fn visit_keys_only_in_target(&mut self, visit: &mut VisitKeys<'_, 'a>) -> anyhow::Result<()> {
         let scan = KeyspaceScan::new(0..self.sides.capabilities.databases, &self.options.selection.at_destination());
         let read_types = |sides: &mut KeyCopier, batch: &Batch| {
-            sides.read_types(sides.selection.origin(batch.database), &batch.names)
+            read_type_names(&mut sides.cluster, sides.selection.origin(batch.database), &batch.names)
         };
         let (mut batches, mut keys) = (ParallelBatches::new(scan, |sides| &mut sides.target, read_types), 0);
         while let Some((Batch { database: destination, names }, types)) = batches.next_result(&mut self.sides)? {

@@ -22,6 +22,7 @@ use super::search::read_other_names;
 use super::writes::send_write;
 use crate::applier::CHECKPOINT_KEY;
 use crate::definitions::SEARCH_LEFT_OUT_MESSAGE;
+use crate::write_pause::PauseScope;
 
 /// How far the target's clock may be ahead of the cluster's. Keys expire early by that time.
 const TARGET_CLOCK_AHEAD_MS_MAX: i64 = 2_000;
@@ -100,16 +101,25 @@ pub(super) fn check_and_warn(
     Ok(())
 }
 
-/// A message if the switch will not pause writes, or cannot.
+/// A message if the switch will not pause writes, or lacks a right that can be granted meanwhile.
+/// Fails if the cluster has no such pause.
 fn pause_warning(options: &ExportOptions, cluster: &mut Connection) -> anyhow::Result<Option<String>> {
     if !options.pauses {
         return Ok(Some("the switch will pause no writes. It will ask you to stop the writers".to_owned()));
     }
-    match options.pause_scope().pause_for(cluster, Duration::ZERO) {
-        Err(error) if is_permanent_error(&error) => Ok(Some(format!(
-            "warning: the cluster refuses the pause that the switch needs ({}). --pause chooses another one",
+    let scope = options.pause_scope();
+    match scope.pause_for(cluster, Duration::ZERO) {
+        Err(error) if has_error_code(&error, "NOPERM") => Ok(Some(format!(
+            "warning: the cluster refuses the pause that the switch needs ({}). Grant the right before the switch",
             error.root_cause()
         ))),
+        Err(error) if is_permanent_error(&error) => {
+            let advice = match scope {
+                PauseScope::AllKeys => "Give --pause none",
+                PauseScope::SomeKeys(_) => "Give --pause all or --pause none, or finalize its upgrade from 0.2.0",
+            };
+            bail!("the cluster refuses the pause that the switch needs ({}). {advice}", error.root_cause())
+        }
         tried => tried.map(|()| None),
     }
 }
@@ -164,10 +174,13 @@ pub(super) fn delete_existing_data(
     delete_selected_keys(target, 0..capabilities.databases, &selection.at_destination())
 }
 
-/// The number of all keys in the selected databases of a cluster.
-pub(super) fn count_all_keys(cluster: &mut Connection, selection: &Selection) -> anyhow::Result<u64> {
+/// The number of a cluster's selected keys. None with patterns, because it counts only all keys of a database.
+pub(super) fn count_all_keys(cluster: &mut Connection, selection: &Selection) -> anyhow::Result<Option<u64>> {
+    if selection.has_patterns() {
+        return Ok(None);
+    }
     let databases = 0..cluster.count_cluster_databases()?;
-    count_keys(cluster, databases.filter(|database| selection.destination(*database).is_some()))
+    count_keys(cluster, databases.filter(|database| selection.destination(*database).is_some())).map(Some)
 }
 
 /// The number of a server's keys in some databases.

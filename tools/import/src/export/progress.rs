@@ -24,12 +24,17 @@ pub trait ExportOperator {
 /// The current phase of a live export.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum ExportPhase {
+    /// The cluster's receipts of KV.ONCE are being read.
+    ReadingReceipts {
+        /// Bytes received so far.
+        bytes: u64,
+    },
     /// All keys are being copied.
     Copying {
         /// Keys copied so far.
         keys: u64,
-        /// The cluster's keys when the copy began.
-        keys_total: u64,
+        /// The cluster's keys when the copy began. None with patterns.
+        keys_total: Option<u64>,
     },
     /// Changed keys are being copied.
     Following(ExportLag),
@@ -37,8 +42,8 @@ pub enum ExportPhase {
     Comparing {
         /// Keys compared so far.
         keys: u64,
-        /// The cluster's keys when the comparison began.
-        keys_total: u64,
+        /// The cluster's keys when the comparison began. None with patterns.
+        keys_total: Option<u64>,
     },
     /// The target is being searched for keys that the cluster lacks.
     ScanningTarget {
@@ -90,8 +95,8 @@ pub struct LiveExportSummary {
     pub written_meanwhile: CappedListing,
     /// A message about the users that the target lacks, or may lack. An export never copies users.
     pub missing_users: Option<String>,
-    /// Whether the target is a DSTORE, and has refused receipts of KV.ONCE.
-    pub lacks_receipts: bool,
+    /// Why a target that is a DSTORE has refused receipts of KV.ONCE, if it has.
+    pub receipts_refusal: Option<String>,
     /// Whether a stream has lost the ids of idempotent XADDs, or the marks of XNACK.
     pub has_downgraded_streams: bool,
     /// Whether the cluster has refused to disconnect its clients, so that it executes their waiting writes when the pause ends.

@@ -36,6 +36,8 @@ pub(super) fn send_write(target: &mut Connection, command: &Command) -> anyhow::
 /// The error that ends the export, if this error reply means that the target takes no more writes.
 pub(super) fn as_failure_of_target(reply: &str) -> Option<anyhow::Error> {
     match reply.split(' ').next() {
+        // The receipts of KV.ONCE have a budget of their own, and keys still fit.
+        Some("OOM") if reply.contains("'receipts-max-bytes'") => None,
         Some("OOM") => Some(anyhow!("the target is full: raise its maxmemory, and start again ({reply})")),
         Some("READONLY") => Some(anyhow!("the target has become a replica: start again with its primary")),
         _ => None,

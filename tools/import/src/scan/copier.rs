@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use bytes::Bytes;
 use dstore_resp_client::{info_field, is_permanent_error};
-use dstore_transfer::command::{Command, Key};
+use dstore_transfer::command::Command;
 use dstore_transfer::key_set::{KEYS_PER_READ_BATCH, SpillingKeySet};
 use dstore_transfer::pages::{CopyDestination, PageSource as _};
 
@@ -34,6 +34,7 @@ pub(super) struct ScanCopier<'a> {
     indexes: Vec<Vec<Bytes>>,
     reported_losses: BTreeSet<String>,
     /// The keys that this import has written. It deletes no others, because these may be another application's.
+    /// Empty if existing keys are kept.
     written: SpillingKeySet,
 }
 
@@ -71,6 +72,10 @@ impl<'a> ScanCopier<'a> {
                 for value in
                     values.iter().filter(|value| value.fetched.refusal.is_some() || !value.fetched.span.is_empty())
                 {
+                    if value.fetched.refusal.is_some() {
+                        // This value has yet to be read from the source.
+                        loader.send_queued()?;
+                    }
                     let refusals = report.refused_command_count();
                     let mut commands = self.write_value(value, &file)?;
                     if matches!(&commands[..], [restore] if restore.has_name_in(&["RESTORE"]) && restore.memory_bytes() <= queued_bytes_max)
@@ -81,6 +86,7 @@ impl<'a> ScanCopier<'a> {
                     progress.keys += u64::from(report.refused_command_count() == refusals);
                     progress.bytes += value.fetched.span.end - value.fetched.span.start;
                 }
+                loader.send_queued()?;
                 self.applier.flush()?;
                 operator.show(&ImportPhase::Loading(progress));
             }
@@ -102,20 +108,12 @@ impl<'a> ScanCopier<'a> {
         self.applier.flush()
     }
 
-    /// Deletes the keys that this import has written, and the source no longer has. Returns whether there were any.
-    pub(super) fn delete_written_keys_that_source_lacks(&mut self) -> anyhow::Result<bool> {
+    /// Deletes those of the keys that only the cluster has which this import has written. Returns whether there were any.
+    pub(super) fn delete_written_keys(&mut self, only_in_cluster: &SpillingKeySet) -> anyhow::Result<bool> {
         let mut has_deleted = false;
-        for batch in self.written.drain_batches()? {
+        for batch in only_in_cluster.intersection(&self.written)?.drain_batches()? {
             let (database, names) = batch?;
-            let (exist, mut absent) = (self.sides.exist_in_source(database, &names)?, Vec::new());
-            for (name, exists) in names.into_iter().zip(exist) {
-                if exists {
-                    self.written.insert(Key { database, name })?;
-                } else {
-                    absent.push(name);
-                }
-            }
-            let stale = self.compare(database, &absent)?;
+            let stale = self.compare(database, &names)?;
             stale.iter().for_each(|difference| self.applier.report().record_repaired_key(&difference.to_string()));
             has_deleted |= !stale.is_empty();
             self.copy_keys(database, &Vec::from_iter(stale.into_iter().map(|difference| difference.key.name)))?;
@@ -125,7 +123,9 @@ impl<'a> ScanCopier<'a> {
 
     /// See [`DownloadedValue::write`]. A value without a payload is read with ordinary commands.
     fn write_value(&mut self, value: &DownloadedValue, file: &std::fs::File) -> anyhow::Result<Vec<Command>> {
-        self.written.insert(value.key.clone())?;
+        if !self.applier.keeps_existing_keys() {
+            self.written.insert(value.key.clone())?;
+        }
         let (ScanCopier { sides, applier, deadlines, options, .. }, key) = (&mut *self, &value.key);
         if value.fetched.refusal.is_none() {
             return value.write(file, applier, deadlines, &options.directory);

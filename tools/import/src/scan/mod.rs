@@ -290,7 +290,8 @@ impl ScanImport<'_> {
         let (mut scan, mut keys) = (self.copier.sides.scan_source()?, 0);
         while let Some((database, names)) = self.copier.sides.next_source_page(&mut scan)? {
             keys += names.len() as u64;
-            self.operator.show(&ImportPhase::Comparing { keys, keys_total: scan.keys_total.max(keys) });
+            self.operator
+                .show(&ImportPhase::Comparing { keys, keys_total: scan.keys_total.map(|total| total.max(keys)) });
             names.chunks(KEYS_PER_READ_BATCH).try_for_each(|names| self.compare_and_copy(database, names, round))?;
         }
         self.extra = SpillingKeySet::new(&self.options.directory)?;
@@ -308,7 +309,7 @@ impl ScanImport<'_> {
             }
         }
         // No event may have told that the source has deleted a key.
-        round.has_copied |= self.extra.count() > 0 && self.copier.delete_written_keys_that_source_lacks()?;
+        round.has_copied |= self.copier.delete_written_keys(&self.extra)?;
         Ok(())
     }
 

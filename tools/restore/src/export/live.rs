@@ -28,7 +28,7 @@ use dstore_kv::{LuaDialect, load_elsewhere};
 use dstore_resp_client::{Endpoint, Login, Messenger, Target};
 use dstore_storage::date::time;
 use dstore_transfer::selection::Selection;
-use indicatif::HumanCount;
+use indicatif::{HumanBytes, HumanCount};
 use signal_hook::consts::SIGUSR1;
 
 use super::StreamExtrasArg;
@@ -151,12 +151,8 @@ impl LiveExportArgs {
                 self.skip_users,
             );
         }
-        if summary.lacks_receipts {
-            outcome.lacks_unless_accepted(
-                "the receipts of KV.ONCE are not copied",
-                "--skip-receipts",
-                self.skip_receipts,
-            );
+        if let Some(refusal) = &summary.receipts_refusal {
+            outcome.lacks(format!("the target lacks receipts of KV.ONCE ({refusal}). --skip-receipts copies none"));
         }
         if summary.keeps_waiting_writes {
             outcome.lacks(
@@ -200,8 +196,6 @@ struct Terminal {
     next_step: Arc<AtomicBool>,
     /// The phase that was shown last, and whether it named costly keys.
     shown: Option<(Discriminant<ExportPhase>, bool)>,
-    /// False with patterns, because a server counts only all keys of a database.
-    knows_total: bool,
 }
 
 impl Terminal {
@@ -217,12 +211,7 @@ impl Terminal {
                 }
             })?;
         }
-        Ok(Terminal {
-            line: Arc::new(Mutex::new(ProgressLine::new())),
-            next_step,
-            shown: None,
-            knows_total: !options.selection.has_patterns(),
-        })
+        Ok(Terminal { line: Arc::new(Mutex::new(ProgressLine::new())), next_step, shown: None })
     }
 }
 
@@ -233,7 +222,10 @@ impl ExportOperator for Terminal {
         let before = self.shown.replace(kind);
         let asks_operator = !matches!(
             phase,
-            ExportPhase::Copying { .. } | ExportPhase::Comparing { .. } | ExportPhase::ScanningTarget { .. }
+            ExportPhase::ReadingReceipts { .. }
+                | ExportPhase::Copying { .. }
+                | ExportPhase::Comparing { .. }
+                | ExportPhase::ScanningTarget { .. }
         );
         // A stray Enter during a long copy must not pause the cluster's writes hours later, nor end the export.
         if asks_operator && before.is_none_or(|(shown, _)| shown != kind.0) && self.wants_next_step() {
@@ -249,9 +241,9 @@ impl ExportOperator for Terminal {
             }
         };
         if before != Some(kind) {
-            line.show_now(describe_phase(phase, self.knows_total, &go_on()));
+            line.show_now(describe_phase(phase, &go_on()));
         } else {
-            line.show(|_| describe_phase(phase, self.knows_total, &go_on()));
+            line.show(|_| describe_phase(phase, &go_on()));
         }
     }
 
@@ -274,16 +266,15 @@ fn lock(line: &Mutex<ProgressLine>) -> MutexGuard<'_, ProgressLine> {
 }
 
 /// One line of progress. `go_on` says how to ask for the next step.
-fn describe_phase(phase: &ExportPhase, knows_total: bool, go_on: &str) -> String {
+fn describe_phase(phase: &ExportPhase, go_on: &str) -> String {
+    let share = |keys, total: Option<u64>| match total {
+        Some(total) => format!("{} of {}", HumanCount(keys), HumanCount(total)),
+        None => HumanCount(keys).to_string(),
+    };
     match phase {
-        ExportPhase::Copying { keys, .. } if !knows_total => format!("copying: {} keys", HumanCount(*keys)),
-        ExportPhase::Comparing { keys, .. } if !knows_total => format!("comparing: {} keys", HumanCount(*keys)),
-        ExportPhase::Copying { keys, keys_total } => {
-            format!("copying: {} of {} keys", HumanCount(*keys), HumanCount(*keys_total))
-        }
-        ExportPhase::Comparing { keys, keys_total } => {
-            format!("comparing: {} of {} keys", HumanCount(*keys), HumanCount(*keys_total))
-        }
+        ExportPhase::ReadingReceipts { bytes } => format!("reading the receipts of KV.ONCE: {}", HumanBytes(*bytes)),
+        ExportPhase::Copying { keys, keys_total } => format!("copying: {} keys", share(*keys, *keys_total)),
+        ExportPhase::Comparing { keys, keys_total } => format!("comparing: {} keys", share(*keys, *keys_total)),
         ExportPhase::ScanningTarget { keys } => {
             format!("looking for keys that only the target has: {} checked", HumanCount(*keys))
         }
@@ -330,6 +321,10 @@ fn print_summary(summary: &LiveExportSummary, options: &ExportOptions) -> Outcom
     }
     missing_users.iter().for_each(|message| say(&format!("{message}\n")));
     say(match (options.follows && options.pauses, equal_at_ms) {
+        (true, Some(_)) if options.selection.has_patterns() && !options.pauses_other_keys => {
+            "keep the applications off the cluster: it accepts their writes again in 20 seconds, and these would not reach the target. \
+             It has disconnected only the clients that were waiting. Lock out the others with ACL SETUSER name off and CLIENT KILL USER name\n"
+        }
         (true, Some(_)) if !options.selection.is_everything() => {
             "keep the applications off the cluster: it accepts their writes again in 20 seconds, and these would not reach the target\n"
         }

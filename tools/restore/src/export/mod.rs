@@ -151,7 +151,7 @@ impl Export {
                 let is_for_file = self.live == LiveExportArgs::default();
                 ensure!(
                     is_for_file,
-                    "--follow, --existing, --skip-users, --work-dir and --target-... need a server: dstore export redis://HOST:PORT"
+                    "--follow, --existing, --skip-users, --skip-receipts, --work-dir and --target-... need a server: dstore export redis://HOST:PORT"
                 );
                 self.export_file(first)
             }

@@ -10,15 +10,8 @@ use dstore_storage_rocksdb::RocksEngine;
 /// A read-only view of a restored RocksDB, on which commands can run.
 pub(crate) struct OfflineView<'a>(pub &'a RocksEngine);
 
-impl OfflineView<'_> {
-    /// Calls `read` with the context needed to run read-only commands on database `db`. The commands see `at` as the current time, and have
-    /// no limit on reply size or CPU time.
-    pub(crate) fn with_read_context<T>(&self, db: u8, at: Stamp, read: impl FnOnce(&dyn View, Context<'_>) -> T) -> T {
-        with_read_context(self, db, at, read)
-    }
-}
-
-/// Like [`OfflineView::with_read_context`], for any view.
+/// Calls `read` with the context needed to run read-only commands on database `db`. The commands see `at` as the current time, and have no
+/// limit on reply size or CPU time.
 pub(crate) fn with_read_context<T>(
     view: &dyn View,
     db: u8,

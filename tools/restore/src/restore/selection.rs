@@ -18,7 +18,7 @@ const ALLOW_GAP: &str = "--allow-gap";
 const ALLOW_TORN: &str = "--i-know-that-transactions-are-torn";
 
 /// Which state of the backups to restore.
-#[derive(Args, Default)]
+#[derive(Args)]
 pub(crate) struct BackupSelection {
     /// Restore exactly this backup: its name, or the beginning of it, for the newest of these [default: everything that is archived]
     #[arg(long, value_name = "BACKUP", conflicts_with = "to")]

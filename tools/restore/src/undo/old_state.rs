@@ -24,7 +24,7 @@ use super::marks::Mark;
 use super::scope::UndoKeyFilter;
 use crate::debug::recover::write_batch_with_retries;
 use crate::offline_reader::OfflineReader;
-use crate::restore::{OfflineView, TimestampCutoff};
+use crate::restore::{OfflineView, TimestampCutoff, with_read_context};
 
 /// Spans of storage keys, each as its start and its end.
 #[derive(Default)]
@@ -235,7 +235,7 @@ impl KeyspaceAtCutoff {
     /// Whether all fields of a hash have expired.
     fn have_all_fields_expired(&self, db: u8, name: &[u8]) -> anyhow::Result<bool> {
         let mut is_empty = true;
-        OfflineView(&self.engine).with_read_context(db, self.now, |view, context| {
+        with_read_context(&OfflineView(&self.engine), db, self.now, |view, context| {
             dstore_kv::each_element(name, view, context, &mut |_| {
                 is_empty = false;
                 ControlFlow::Break(())

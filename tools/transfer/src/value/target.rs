@@ -37,7 +37,7 @@ const RDB_VERSION_7_0: u16 = 10;
 const RDB_VERSION_7_2: u16 = 11;
 const RDB_VERSION_8_8: u16 = 14;
 /// DUMP builds the graph that Redis needs for a vector set. For more elements, that takes longer than a reply may.
-const DUMPED_VECTOR_SET_LEN_MAX: i64 = 50_000;
+const EXPORTED_VECTOR_SET_LEN_MAX: i64 = 50_000;
 
 /// Sends a command to the target, and returns its refusal, if any.
 pub type TryWrite = fn(&mut Connection, &Command) -> anyhow::Result<Option<String>>;
@@ -175,8 +175,8 @@ impl ValueSupport {
             Reply::Error(text) if text.starts_with(b"WRONGTYPE") => 0,
             reply => parse_integer(&reply)?,
         };
-        if count > DUMPED_VECTOR_SET_LEN_MAX {
-            bail!(Unsupported(format!("it has more than {DUMPED_VECTOR_SET_LEN_MAX} vectors: export a file")));
+        if count > EXPORTED_VECTOR_SET_LEN_MAX {
+            bail!(Unsupported(format!("it has more than {EXPORTED_VECTOR_SET_LEN_MAX} vectors: export a file")));
         }
         Ok(false)
     }
