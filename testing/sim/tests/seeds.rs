@@ -250,6 +250,13 @@ fn searches_are_exact_while_their_indexes_are_built_divided_and_moved() {
 
 #[test]
 #[cfg(feature = "marks")]
+fn blind_writes_have_one_order_in_all_ranges() {
+    let marks = ["BlindWritePrepared", "BlindWriteRefused"];
+    run_until(&[Sharding, Bank], &[Upgrade], 4, |outcomes| have_reached(outcomes, &marks));
+}
+
+#[test]
+#[cfg(feature = "marks")]
 fn deferred_changes_show_at_one_moment_while_leaders_fail() {
     let marks = ["DeferredMoved", "DeferredInherited", "DeferredDiscarded", "TornKeyHidden"];
     run_until(&[Deferring, Sharding, Bank], &[Calm, Upgrade], 6, |outcomes| have_reached(outcomes, &marks));

@@ -82,8 +82,8 @@ impl<'a> BlindView<'a> {
         self.is_blind.set(self.needed.is_some() && is_blind(work));
     }
 
-    /// The keys that were not read, in order. None if the batch's sorted `changes` do not store one of them: its command has failed, or
-    /// had to delete it, and may have depended on the guess.
+    /// The keys that were not read, in order. None if the batch's sorted `changes` do not store one of them, or if other work has read it
+    /// afterwards: its command has failed, or had to delete it, and may have depended on the guess.
     pub(super) fn take_unread(&self, changes: &[Change]) -> Option<Vec<Bytes>> {
         let mut unread = self.unread.take();
         unread.sort_unstable();
@@ -92,7 +92,8 @@ impl<'a> BlindView<'a> {
             Change::Key { key, record: Some(_), .. } => Some(key),
             _ => None,
         });
-        unread.iter().all(|key| stored.any(|it| it == key)).then_some(unread)
+        let is_needed = |key: &Bytes| self.needed.as_ref().is_some_and(|needed| needed.borrow().contains(key));
+        unread.iter().all(|key| stored.any(|it| it == key) && !is_needed(key)).then_some(unread)
     }
 
     /// A key without a reachable leader must be read, so that its request leaves the batch.

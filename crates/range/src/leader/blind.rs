@@ -30,7 +30,7 @@ pub(super) fn used_reads<'a>(part: &Part, reads: &'a KeySet) -> Cow<'a, KeySet> 
     Cow::Owned(used)
 }
 
-/// Gives the blind changes of a valid part the heads that they replace, after which it is a part like any other.
+/// Gives the blind changes of a valid part the heads that they replace.
 ///
 /// False if the coordinator must read the keys: a Prepare does not wait for the disk, and the removal of other types than strings may
 /// change further records.
@@ -42,16 +42,17 @@ pub(super) fn add_replaced_heads(
 ) -> Result<bool, ViewError> {
     if part.blind.is_empty() {
         return Ok(true);
-    } else if proposals.next_command_timestamp(now, replica).ms()
-        > Stamp::from_u64(part.assumptions.stamp).ms() + LAG_MS_MAX
+    } else if !part.blind.is_sorted_by(|one, next| one < next)
+        || proposals.next_command_timestamp(now, replica).ms()
+            > Stamp::from_u64(part.assumptions.stamp).ms() + LAG_MS_MAX
     {
         return Ok(false);
     }
     let view = proposals.view(IoMode::NonBlocking, replica);
-    for at in std::mem::take(&mut part.blind) {
+    for &at in &part.blind {
         let Some(change) = part.changes.get_mut(at as usize) else { return Ok(false) };
         let stored = match view.get(&change.key) {
-            Err(ViewError::NotInMemory | ViewError::NotHere | ViewError::Locked) => return Ok(false),
+            Err(ViewError::NotInMemory) => return Ok(false),
             stored => stored?,
         };
         change.was = match stored.as_deref().map(Head::decode) {

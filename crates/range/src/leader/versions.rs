@@ -102,7 +102,9 @@ pub(super) fn assign_transaction_versions(
     replica: &Replica<impl Engine>,
 ) {
     let (evaluated, count) = (part.assumptions.stamp..part.assumptions.end(), part.assumptions.versions);
-    let keeps_versions = part.assumptions.shows_versions || proposals.last_version() < evaluated.start;
+    // A blind write may follow a deletion, which uses no version. Undo tells by the version that the write was later.
+    let is_late = !std::mem::take(&mut part.blind).is_empty() || proposals.last_version() >= evaluated.start;
+    let keeps_versions = part.assumptions.shows_versions || !is_late;
     proposals.advance_clock_past(now, Stamp::from_u64(evaluated.end), replica);
     if !part.has_changes() {
         return;

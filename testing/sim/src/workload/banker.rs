@@ -2,6 +2,11 @@
 //!
 //! Every read of all accounts must find the same sum and exactly one token. That holds whether or not a transfer took
 //! effect, so unknown outcomes need no record. Balances may be negative.
+//!
+//! Bankers also overwrite or delete the *seals* of all accounts together, without reading them. A read must find equal seals, and none that
+//! its banker knows to be replaced.
+
+use std::collections::BTreeSet;
 
 use dstore_resp::Reply;
 
@@ -38,9 +43,28 @@ fn token(account: u64) -> String {
     format!("a{account}:token")
 }
 
-/// The keys of all balances, then all keys that the token can have.
+fn seals() -> impl Iterator<Item = String> {
+    (0..ACCOUNTS).map(|account| format!("a{account}:seal"))
+}
+
+/// The keys of all balances, then all keys that the token can have, then the seals.
 fn keys() -> impl Iterator<Item = String> {
-    (0..ACCOUNTS).map(money).chain((0..ACCOUNTS).map(token))
+    (0..ACCOUNTS).map(money).chain((0..ACCOUNTS).map(token)).chain(seals())
+}
+
+/// Gives all seals a new value, in one of the forms that need not read them, or deletes them.
+fn seal(random: &mut Random) -> (Step, Vec<Vec<u8>>) {
+    let number = random.below(1 << 40);
+    let value = number.to_string();
+    let requests = match random.below(4) {
+        0 => vec![encode(&Vec::from_iter(["DEL".to_owned()].into_iter().chain(seals())))],
+        1 => block(seals().map(|key| encode(&["SET", &key, &value, "EX", "1000000000"]))),
+        _ => {
+            let pairs = seals().flat_map(|key| [key, value.clone()]);
+            vec![encode(&Vec::from_iter(["MSET".to_owned()].into_iter().chain(pairs)))]
+        }
+    };
+    (Step::Seal(number), requests)
 }
 
 /// The purpose of requests that are sent together. The last reply has the result.
@@ -54,6 +78,8 @@ enum Step {
     Transfer,
     /// Move the token to this account.
     Rename(u64),
+    /// Set all seals to this number, or delete them.
+    Seal(u64),
     Mget,
     ReadInBlock,
     Range(Walk),
@@ -74,6 +100,9 @@ pub struct Bank {
     watched: Option<[(u64, i64); 2]>,
     /// The account where the token was last seen.
     holder: u64,
+    /// The seal that was last seen or written, and those that this banker has replaced.
+    seal: Option<String>,
+    replaced_seals: BTreeSet<String>,
     /// Set after the faults: the number of reads that must still succeed.
     reads_left: Option<u32>,
 }
@@ -109,7 +138,7 @@ impl Bank {
         let from = random.below(ACCOUNTS);
         let to = another(from, random);
         let (payer, payee, amount) = (money(from), money(to), amount.to_string());
-        match random.below(8) {
+        match random.below(10) {
             0 => (Step::Transfer, block([encode(&["DECRBY", &payer, &amount]), encode(&["INCRBY", &payee, &amount])])),
             1 => (Step::Transfer, vec![encode(&["EVAL", TRANSFER, "0", &payer, &payee, &amount])]),
             2 => (Step::Watch(from, to), vec![encode(&["WATCH", &payer, &payee]), encode(&["MGET", &payer, &payee])]),
@@ -123,6 +152,7 @@ impl Bank {
                 (Step::Mget, vec![encode(&Vec::from_iter(call))])
             }
             6 => (Step::ReadInBlock, block(keys().map(|key| encode(&["GET", &key])))),
+            7 | 8 => seal(random),
             _ => {
                 let walk = Walk { reverse: random.one_in(2), limit: None };
                 (Step::Range(walk), vec![request::range("a", "b", walk)])
@@ -139,9 +169,15 @@ impl Bank {
                 self.watched = Some([(from, balance(&both[0])?), (to, balance(&both[1])?)]);
             }
             // A watched key has changed. A step that failed may leave its WATCH to any later block.
-            (Step::Transfer | Step::ReadInBlock, Reply::Null | Reply::NullArray) => {}
+            (Step::Transfer | Step::ReadInBlock | Step::Seal(_), Reply::Null | Reply::NullArray) => {}
             (Step::Transfer, Reply::Integer(1)) => {}
             (Step::Transfer, Reply::Array(replies)) if !replies.iter().any(is_error) => {}
+            (Step::Seal(_), Reply::Integer(count)) if *count == 0 || *count == ACCOUNTS as i64 => {
+                self.replaced_seals.extend(self.seal.take());
+            }
+            (Step::Seal(number), Reply::Status(_) | Reply::Array(_)) => {
+                self.replaced_seals.extend(self.seal.replace(number.to_string()));
+            }
             (Step::Rename(to), Reply::Status(_)) => self.holder = to,
             (Step::Mget | Step::ReadInBlock, Reply::Array(values)) if values.len() == keys().count() => {
                 self.check(values)?
@@ -160,9 +196,22 @@ impl Bank {
         Ok(())
     }
 
+    fn check_seals(&mut self, seals: &[Reply]) -> Result<(), String> {
+        self.seal = if let Reply::Bulk(text) = &seals[0] { Some(String::from_utf8_lossy(text).into()) } else { None };
+        if seals.iter().any(|seal| *seal != seals[0]) {
+            Err("the seals differ".to_owned())
+        } else if self.seal.as_ref().is_some_and(|seal| self.replaced_seals.contains(seal)) {
+            Err("a replaced seal is back".to_owned())
+        } else {
+            Ok(())
+        }
+    }
+
     /// Checks the values of all [`keys`].
     fn check(&mut self, values: &[Reply]) -> Result<(), String> {
-        let (balances, tokens) = values.split_at(ACCOUNTS as usize);
+        let (balances, rest) = values.split_at(ACCOUNTS as usize);
+        let (tokens, seals) = rest.split_at(ACCOUNTS as usize);
+        self.check_seals(seals)?;
         let sum = balances.iter().map(balance).sum::<Result<i64, String>>()?;
         let expected = BALANCE * ACCOUNTS as i64;
         if sum != expected {
@@ -230,8 +279,20 @@ impl Errand for Bank {
 mod tests {
     use super::*;
 
+    fn replies<const N: usize>(values: [&'static str; N]) -> [Reply; N] {
+        values.map(|text| if text.is_empty() { Reply::Null } else { Reply::Bulk(text.into()) })
+    }
+
     fn check(values: [&'static str; 8]) -> Result<(), String> {
-        Bank::default().check(&values.map(|text| if text.is_empty() { Reply::Null } else { Reply::Bulk(text.into()) }))
+        Bank::default().check(&[&replies(values)[..], &replies([""; 4])].concat())
+    }
+
+    #[test]
+    fn half_a_seal_and_a_lost_one_are_noticed() {
+        let mut bank = Bank { step: Step::Seal(2), ..Bank::default() };
+        assert!(bank.check_seals(&replies(["1", "1", "", "1"])).unwrap_err().contains("differ"));
+        assert_eq!((bank.check_seals(&replies(["1"; 4])), bank.finish(&Reply::OK)), (Ok(()), Ok(())));
+        assert!(bank.check_seals(&replies(["1"; 4])).unwrap_err().contains("back"));
     }
 
     #[test]

@@ -71,6 +71,21 @@ fn a_change_before_the_prepare_is_no_conflict() {
 }
 
 #[test]
+fn a_blind_write_gets_a_version_of_after_the_deletion_that_it_follows() {
+    let cluster = &mut cut_cluster();
+    run(cluster, 1, "SET a old");
+    withhold_steps(cluster);
+    begin(cluster, 3, "MSET a blind z blind");
+    let (prepares, deleted_ms) = (take_steps(cluster), cluster.now.wall_ms());
+    assert_eq!(run(cluster, 1, "DEL a"), ":1");
+    heal(cluster);
+    deliver(cluster, 1, &prepares);
+    assert_eq!(replies(cluster, 3, 1), ["+OK"]);
+    let version = run(cluster, 1, "KV.VERSION a").rsplit([' ', ':']).next().unwrap().parse().unwrap();
+    assert!(dstore_storage::layout::Stamp::from_u64(version).ms() > deleted_ms);
+}
+
+#[test]
 fn a_key_that_the_batch_also_reads_is_validated() {
     let cluster = &mut cut_cluster();
     withhold_steps(cluster);
