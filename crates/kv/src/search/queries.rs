@@ -1,10 +1,11 @@
 //! The commands that read the documents of an index.
 
 use std::ops::Range;
+use std::sync::Arc;
 
 use bytes::Bytes;
 use dstore_resp::{CommandId, ProtocolVersion, Reply, resolve};
-use dstore_search::{Documents, Error, IndexDefinition, PartialResult, RowPage};
+use dstore_search::{Documents, Error, IndexDefinition, PartialResult, RowPage, SegmentCache};
 use prost::Message as _;
 
 use super::contents::{Role, Share};
@@ -34,6 +35,18 @@ fn answer(
     Ok(reply)
 }
 
+/// The definition that a shard request names or carries, if it is known or valid.
+fn index_of(
+    ShardRequest { digest, definition, .. }: &ShardRequest,
+    cache: &SegmentCache,
+) -> Option<Arc<IndexDefinition>> {
+    match digest {
+        Some(digest) => IndexDefinition::find_cached(digest, cache),
+        // A copy, so that the cache does not keep the whole message.
+        None => IndexDefinition::decode_cached(&Bytes::copy_from_slice(definition), cache, || Ok(())).ok(),
+    }
+}
+
 /// Answers a shard request for the range with this span, with about `listed_bytes_max` of items. The caller sets the time, and finds the first deadline.
 ///
 /// # Errors
@@ -45,31 +58,13 @@ pub fn answer_shard_request(
     view: &dyn View,
     mut context: Context<'_>,
 ) -> Result<ShardResponse, ViewError> {
-    let ShardRequest {
-        args,
-        definition,
-        digest,
-        user,
-        left_out,
-        sums,
-        listed,
-        page,
-        has_segment_format_3,
-        ties_by_key,
-        ..
-    } = shard_request;
+    let index = index_of(&shard_request, &context.state.segments);
+    let ShardRequest { args, user, left_out, sums, listed, page, has_segment_format_3, ties_by_key, .. } =
+        shard_request;
     if !has_segment_format_3 {
         return Ok(ShardResponse::default());
     }
     let page = page.map(|page| RowPage { bytes_max: listed_bytes_max as u64, ..page });
-    let index = match digest {
-        Some(digest) => IndexDefinition::find_cached(&digest, &context.state.segments),
-        // A copy, so that the cache does not keep the whole message.
-        None => {
-            IndexDefinition::decode_cached(&Bytes::copy_from_slice(&definition), &context.state.segments, || Ok(()))
-                .ok()
-        }
-    };
     let (Some(Ok(spec)), Some(index)) = ((args.len() >= 2).then(|| resolve(&args)), index) else {
         return Ok(ShardResponse::default());
     };

@@ -24,6 +24,7 @@ use dstore_kv::{
 };
 use dstore_raft::Time;
 use dstore_resp::{CommandId, Reply};
+use dstore_storage::layout::library::catalog;
 use dstore_storage::layout::local;
 use dstore_storage::{Engine, Reader};
 use dstore_transaction::messages::{Action, Step};
@@ -165,6 +166,10 @@ impl Executor {
     pub(crate) fn refresh_settings(&mut self, replica: &mut Replica<impl Engine>) -> Result<(), NodeError> {
         if replica.state_mut().take_settings_changed_flag() && !replica.is_system() {
             self.reload_cluster_settings(replica)?;
+            if replica.id() == METADATA_RANGE || replica.state().ownership().is_none() {
+                let view = replica.state().view(IoMode::NonBlocking);
+                self.pool.segments.retain_definitions(|name| !matches!(view.get(&catalog::key(name)), Ok(None)));
+            }
         }
         replica
             .state()

@@ -124,6 +124,8 @@ mod tests {
             let digests = all.each_ref().map(|stored| decode(stored).digest().unwrap());
             let found = digests.map(|digest| IndexDefinition::find_cached(&digest, &cache).map(|it| it.encode()));
             assert_eq!(found, std::array::from_fn(|at| kept[at].then(|| all[at].to_vec())));
+            cache.retain_definitions(|name| name != b"i");
+            assert_eq!(cache.definition_bytes(), 0);
         }
     }
 

@@ -155,6 +155,14 @@ impl SegmentCache {
         })
     }
 
+    /// Drops the parsed definitions of the indexes whose names fail a test.
+    pub fn retain_definitions(&self, exists: impl Fn(&[u8]) -> bool) {
+        let names = Vec::from_iter(self.lock_definitions().iter().flat_map(|all| all.iter().map(|it| it.0.clone())));
+        for name in names.iter().filter(|name| !exists(name)) {
+            _ = self.lock_definitions().and_then(|mut all| all.remove(name));
+        }
+    }
+
     /// The document that was inserted under this name, unless it was evicted. The caller must check that it is the wanted one.
     pub fn document<T: Any + Send + Sync>(&self, name: [u8; 16]) -> Option<Arc<T>> {
         self.lock_entries()?.get(&(name, CacheKey::Document))?.0.clone().downcast().ok()
