@@ -4,6 +4,7 @@
 
 use bytes::Bytes;
 use dstore_kv::{ArgumentReader, PausedKeys};
+use dstore_raft::Time;
 use dstore_resp::{CommandId, DatabaseCount};
 use dstore_wire::{Command, SessionId};
 
@@ -26,8 +27,8 @@ impl Gateway {
             if self.sessions.pauses.selections(now).filter(|other| **other != keys).count() >= SELECTIONS_MAX {
                 return fail(format!("ERR {SELECTIONS_MAX} selections of keys are paused already"));
             }
-            self.unblock_moves_into(&keys);
             self.sessions.pauses.begin(now, length, Held::WritesTo(keys));
+            self.unblock_moves_into_paused_keys(now);
         } else if reader.accept("END") {
             self.sessions.unpause(now, Some(&parse_keys(reader)?));
         } else if reader.accept("DISCONNECT") {
@@ -44,12 +45,14 @@ impl Gateway {
     }
 
     /// Ends the wait of each command that would move an element from another key into a paused one, as a timeout does. A push to that other
-    /// key does not wait.
-    fn unblock_moves_into(&mut self, keys: &PausedKeys) {
+    /// key does not wait. Call it regularly, since a command that was admitted before the pause may begin to wait later.
+    pub(super) fn unblock_moves_into_paused_keys(&mut self, now: Time) {
+        if !self.sessions.pauses.is_any(now) {
+            return;
+        }
         let moves_into = |Command { spec, args, db, .. }: &Command| {
             matches!(spec.id, CommandId::BLMove | CommandId::BRPopLPush)
-                && !keys.has(*db, &args[1])
-                && keys.has(*db, &args[2])
+                && self.sessions.pauses.selections(now).any(|keys| !keys.has(*db, &args[1]) && keys.has(*db, &args[2]))
         };
         for id in self.sessions.select(|it| self.dispatcher.sender.blocking_command(it.id()).is_some_and(moves_into)) {
             self.dispatcher.sender.unblock(id, false);

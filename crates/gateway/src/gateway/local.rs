@@ -382,6 +382,9 @@ impl Gateway {
             CommandId::HotKeysStart => self.hot_keys.join(env, &args, started_us),
             name => self.query_clients(env, None, name, &args),
         });
+        if told.is_err() && resolve(&args).is_ok_and(|spec| spec.id == CommandId::KvPause) {
+            return Err(Status::application(Bytes::new(), "this node has not paused the keys"));
+        }
         Ok(told.unwrap_or_default().encode_to_vec().into())
     }
 

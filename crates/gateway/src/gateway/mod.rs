@@ -329,6 +329,7 @@ impl Gateway {
             self.check_primary(env);
             self.unlist_stale_series(env);
             self.hot_keys.handle_timeout(env);
+            self.unblock_moves_into_paused_keys(env.now.mono);
             for (id, keys) in self.tracking.moves.take_overdue() {
                 self.tracking.send(id, keys, &self.sessions, &self.pubsub, &mut self.out);
             }

@@ -38,6 +38,9 @@ const REPLY_BYTES_MAX: usize = 1 << 20;
 /// A receipt names so much of its request's smallest key. A longer key may then lie in another range than its receipt.
 const KEY_BYTES_MAX: usize = 512;
 
+/// KV.ONCE keeps a receipt for 30 days at most. The clock of another cluster may be ahead.
+const ADOPTED_KEEP_MS_MAX: u64 = 31 * 86_400_000;
+
 /// One sweep deletes receipts until their names have about this size.
 const SWEPT_BYTES_MAX: usize = 128 << 10;
 
@@ -225,7 +228,9 @@ pub(crate) fn adopt(evaluation: &mut Evaluation<'_>, command: Command<'_>) -> Re
     let key = receipt::encode_key(context.db, name, id, user);
     let deadline_ms = IndexRecord::of_receipt(&key, record).ok_or_else(invalid)?.deadline_ms;
     let Receipt { origin, .. } = decode_receipt(record.clone(), ProtocolVersion::Resp2).ok_or_else(invalid)?;
-    if deadline_ms <= evaluation.time_ms() || evaluation.view.get(&key)?.is_some() {
+    if deadline_ms > evaluation.time_ms() + ADOPTED_KEEP_MS_MAX {
+        return Err(invalid());
+    } else if deadline_ms <= evaluation.time_ms() || evaluation.view.get(&key)?.is_some() {
         return Ok(Reply::Integer(0));
     } else if let Some(refusal) = receipt_budget_refusal(context.state, context.limits) {
         return Ok(refusal);
