@@ -58,7 +58,11 @@ fn seal(random: &mut Random) -> (Step, Vec<Vec<u8>>) {
     let value = number.to_string();
     let requests = match random.below(4) {
         0 => vec![encode(&Vec::from_iter(["DEL".to_owned()].into_iter().chain(seals())))],
-        1 => block(seals().map(|key| encode(&["SET", &key, &value, "EX", "1000000000"]))),
+        // Keys of different ranges expire by different clocks, so only further keys get a deadline.
+        1 => {
+            let brief = ["0:brief", "brief"].map(|key| encode(&["SET", key, &value, "PX", "3000"]));
+            block(seals().map(|key| encode(&["SET", &key, &value])).chain(brief))
+        }
         _ => {
             let pairs = seals().flat_map(|key| [key, value.clone()]);
             vec![encode(&Vec::from_iter(["MSET".to_owned()].into_iter().chain(pairs)))]
