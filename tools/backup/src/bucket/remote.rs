@@ -123,10 +123,15 @@ impl S3Client {
         let mut is_repeated = false;
         self.retry(("write", name), warn, || {
             let may_exist = std::mem::replace(&mut is_repeated, true);
-            let is_stored = || self.get_once(name, bytes.len() as u64).is_ok_and(|it| it.as_deref() == Some(bytes));
             let answer = match self.send(Method::PUT, &self.url(name), bytes, 0) {
-                // The answer to an earlier attempt was lost, and the bucket refuses to replace the object.
-                Err(failure) if !failure.is_transient && may_exist && is_stored() => return Ok(()),
+                // A bucket may refuse to replace an object that another thread has just stored, or an attempt whose answer was lost.
+                Err(failure) if !failure.is_transient => {
+                    return match self.get_once(name, bytes.len() as u64) {
+                        Ok(stored) if stored.as_deref() == Some(bytes) => Ok(()),
+                        Err(unread) if unread.is_transient && may_exist => Err(unread),
+                        _ => Err(failure),
+                    };
+                }
                 answer => answer?,
             };
             // S3 confirms a PUT with an ETag and an empty body. Otherwise, verify the upload by reading it back.
