@@ -107,6 +107,15 @@ fn an_export_by_pattern_says_that_idle_clients_stay_connected() {
 }
 
 #[test]
+fn an_export_says_that_it_has_selected_no_key() {
+    let pair = Pair::new("no-key", &[], &[]);
+    pair.node("SET a:1 1");
+    let mut export = start_export(&pair.cluster, pair.redis.address(), &["--follow", "--match", "b:*"]);
+    export.wait_for("following");
+    assert_has(&export.switch(), "warning: --db and --match select no key");
+}
+
+#[test]
 fn a_team_whose_keys_appear_during_the_import_is_not_paused() {
     let pair = Pair::new("late-team", &[], &[]);
     for flags in [&["--db", "0:1"][..], &["--db", "0:2", "--scan"]] {

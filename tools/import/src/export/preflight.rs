@@ -76,6 +76,10 @@ pub(super) fn check_and_warn(
     lines.extend(find_missing_users(cluster, target)?);
     if capabilities.is_dstore && !options.copies_receipts {
         lines.push("not copied: the receipts of KV.ONCE. The target executes a repeated request again".to_owned());
+    } else if !capabilities.is_dstore
+        && info_field(&cluster.info("stats")?, "dstore_receipts").is_some_and(|it| it != "0")
+    {
+        lines.push("not copied: the cluster's receipts of KV.ONCE, a command that the target lacks".to_owned());
     }
     for name in ["notify-keyspace-events", "maxmemory-policy"] {
         if let Some((ours, _)) =

@@ -308,10 +308,18 @@ fn describe_phase(phase: &ExportPhase, go_on: &str) -> String {
     }
 }
 
+/// A mistyped selection would otherwise look like a success.
+pub(super) fn warn_of_empty_selection(selection: &Selection, keys: u64) {
+    if keys == 0 && !selection.is_everything() {
+        say("warning: --db and --match select no key\n");
+    }
+}
+
 /// Prints the summary, and returns what is missing.
 fn print_summary(summary: &LiveExportSummary, options: &ExportOptions) -> Outcome {
     let LiveExportSummary { keys, changes, different, exact_at_ms, written_meanwhile, missing_users, .. } = summary;
     say(&format!("{} keys copied, and {} after they changed\n", HumanCount(*keys), HumanCount(*changes)));
+    warn_of_empty_selection(&options.selection, keys + changes);
     print_listing(different, "keys, libraries or indexes differ");
     print_listing(written_meanwhile, "changed in the cluster during the last comparison");
     let equal_at_ms = exact_at_ms.filter(|_| different.count == 0);
@@ -322,11 +330,11 @@ fn print_summary(summary: &LiveExportSummary, options: &ExportOptions) -> Outcom
     missing_users.iter().for_each(|message| say(&format!("{message}\n")));
     say(match (options.follows && options.pauses, equal_at_ms) {
         (true, Some(_)) if options.selection.has_patterns() && !options.pauses_other_keys => {
-            "keep the applications off the cluster: it accepts their writes again in 20 seconds, and these would not reach the target. \
+            "keep the applications of these keys off the cluster: it accepts their writes again in 20 seconds, and these would not reach the target. \
              It has disconnected only the clients that were waiting. Lock out the others with ACL SETUSER name off and CLIENT KILL USER name\n"
         }
         (true, Some(_)) if !options.selection.is_everything() => {
-            "keep the applications off the cluster: it accepts their writes again in 20 seconds, and these would not reach the target\n"
+            "keep the applications of these keys off the cluster: it accepts their writes again in 20 seconds, and these would not reach the target\n"
         }
         (true, Some(_)) => {
             "stop the cluster now: it accepts writes again in 20 seconds, and they would not reach the target\n"

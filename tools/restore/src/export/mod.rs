@@ -221,6 +221,7 @@ impl Export {
             HumanCount(written.keys),
             time(state_ms)
         ));
+        live::warn_of_empty_selection(&selection, written.keys);
         let mut outcome = print_export_summary(&written);
         outcome.include(accepted);
         outcome.include(self.streams.judge(written.downgraded_streams.count > 0));
