@@ -161,6 +161,7 @@ impl Outage {
             habits.tenant = None;
             habits.probes.retain(|probe| probe.machine != SLOW_MACHINE);
             habits.probes.push(Probe::new(SLOW_MACHINE, Reach::LargeSet(self.begins)));
+            habits.probes.push(Probe::new((SLOW_MACHINE + 1) % self.nodes, Reach::Counts));
         }
     }
 }

@@ -295,7 +295,7 @@ mod tests {
     fn half_a_seal_and_a_lost_one_are_noticed() {
         let mut bank = Bank { step: Step::Seal(2), ..Bank::default() };
         assert!(bank.check_seals(&replies(["1", "1", "", "1"])).unwrap_err().contains("differ"));
-        assert_eq!((bank.check_seals(&replies(["1"; 4])), bank.finish(&Reply::OK)), (Ok(()), Ok(())));
+        assert_eq!((bank.check_seals(&replies(["1"; 4])), bank.finish(&Reply::Status("OK".into()))), (Ok(()), Ok(())));
         assert!(bank.check_seals(&replies(["1"; 4])).unwrap_err().contains("back"));
     }
 

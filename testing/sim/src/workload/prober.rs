@@ -21,6 +21,8 @@ const KEYS: u64 = 3 * RANGES;
 
 /// The members of the set whose RENAME is long work.
 const LARGE_SET_MEMBERS: usize = 300;
+/// The length of a pipeline of [`Reach::Counts`].
+const COUNTS_AT_ONCE: usize = 16;
 
 /// What a prober asks for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -31,6 +33,8 @@ pub enum Reach {
     HealthyKeys,
     /// One RENAME of a large set across ranges, at this time.
     LargeSet(Moment),
+    /// Many DBSIZEs, which are not judged. One soon meets a conflict, and then locks all keys, range by range.
+    Counts,
 }
 
 /// The task of a prober.
@@ -115,6 +119,9 @@ impl Errand for Probe {
         self.owed = [None].into();
         if let Reach::LargeSet(rename_at) = self.reach {
             bytes.extend(self.send(&Probe::large_set_command(now, rename_at, random), None));
+            return (bytes, 0);
+        } else if self.reach == Reach::Counts {
+            bytes.extend(self.send(&["DBSIZE"; COUNTS_AT_ONCE].join("; "), None));
             return (bytes, 0);
         }
         let survey = record.surveys.last().filter(|_| self.reach == Reach::HealthyKeys);
