@@ -13,7 +13,7 @@ use std::cell::Cell;
 
 use bytes::Bytes;
 use dstore_kv::evaluates;
-use dstore_resp::{CommandSpec, Reply, resolve};
+use dstore_resp::{CommandId, CommandSpec, Reply, resolve};
 
 #[path = "suite/support.rs"]
 mod support;
@@ -124,8 +124,11 @@ fn mutated(generator: &mut Generator) -> Vec<Bytes> {
 fn step(store: &mut Store, generator: &mut Generator, request: &[Bytes]) {
     let Ok(spec) = resolve(request) else { return };
     let args_bytes: usize = request.iter().map(|arg| arg.len() + MEMORY_PER_ARG_BYTES).sum();
-    let before = HELD.get();
-    PEAK.set(before);
+    // SWAPDB copies two databases, which have a limit of their own.
+    let stored = store.data.0.iter().take_while(|_| spec.id == CommandId::SwapDb);
+    let copied_bytes = stored.map(|(key, value)| key.len() + value.len()).sum::<usize>() as isize;
+    let before = HELD.get() + copied_bytes;
+    PEAK.set(HELD.get());
     let writes = spec.writes();
     let outcome = if writes || generator.random.one_in(4) {
         let stamp = store.next_stamp();
