@@ -166,7 +166,7 @@ impl Executor {
     pub(crate) fn refresh_settings(&mut self, replica: &mut Replica<impl Engine>) -> Result<(), NodeError> {
         if replica.state_mut().take_settings_changed_flag() && !replica.is_system() {
             self.reload_cluster_settings(replica)?;
-            if replica.id() == METADATA_RANGE || replica.state().ownership().is_none() {
+            if replica.id() == METADATA_RANGE {
                 let view = replica.state().view(IoMode::NonBlocking);
                 self.pool.segments.retain_definitions(|name| !matches!(view.get(&catalog::key(name)), Ok(None)));
             }
