@@ -53,7 +53,7 @@ fn keys() -> impl Iterator<Item = String> {
 }
 
 /// Gives all seals a new value, in one of the forms that need not read them, or deletes them.
-fn seal(random: &mut Random) -> (Step, Vec<Vec<u8>>) {
+fn seal(random: &mut Random, sets_deadlines: bool) -> (Step, Vec<Vec<u8>>) {
     let number = random.below(1 << 40);
     let value = number.to_string();
     let requests = match random.below(4) {
@@ -61,7 +61,7 @@ fn seal(random: &mut Random) -> (Step, Vec<Vec<u8>>) {
         // Keys of different ranges expire by different clocks, so only further keys get a deadline.
         1 => {
             let brief = ["0:brief", "brief"].map(|key| encode(&["SET", key, &value, "PX", "3000"]));
-            block(seals().map(|key| encode(&["SET", &key, &value])).chain(brief))
+            block(seals().map(|key| encode(&["SET", &key, &value])).chain(brief.into_iter().filter(|_| sets_deadlines)))
         }
         _ => {
             let pairs = seals().flat_map(|key| [key, value.clone()]);
@@ -92,6 +92,7 @@ enum Step {
 /// The task of a banker.
 #[derive(Debug, Default)]
 pub struct Bank {
+    sets_deadlines: bool,
     step: Step,
     /// Number of replies that the step still waits for.
     owed: usize,
@@ -128,6 +129,11 @@ fn balance(reply: &Reply) -> Result<i64, String> {
 }
 
 impl Bank {
+    /// A task that has not begun. While the date may be wrong, only timers may set deadlines.
+    pub fn new(sets_deadlines: bool) -> Bank {
+        Bank { sets_deadlines, ..Bank::default() }
+    }
+
     fn choose(&mut self, random: &mut Random) -> (Step, Vec<Vec<u8>>) {
         if !self.is_open {
             let mut args = vec!["MSETNX".to_owned(), token(0), "token".to_owned()];
@@ -156,7 +162,7 @@ impl Bank {
                 (Step::Mget, vec![encode(&Vec::from_iter(call))])
             }
             6 => (Step::ReadInBlock, block(keys().map(|key| encode(&["GET", &key])))),
-            7 | 8 => seal(random),
+            7 | 8 => seal(random, self.sets_deadlines),
             _ => {
                 let walk = Walk { reverse: random.one_in(2), limit: None };
                 (Step::Range(walk), vec![request::range("a", "b", walk)])

@@ -50,7 +50,9 @@ impl Crowd<'_> {
         self.add(Feature::Calm, habits.publishers.min(most), |random, at, _| {
             Publisher::new(random, at, Publish::default())
         });
-        self.add(Feature::Bank, habits.bankers.min(most), |random, at, _| Banker::new(random, at, Bank::default()));
+        self.add(Feature::Bank, habits.bankers.min(most), |random, at, _| {
+            Banker::new(random, at, Bank::new(habits.timers == 0))
+        });
         self.add(Feature::Trimmer, habits.trimmers.min(most), |random, at, _| {
             Trimmer::new(random, at, Trim::default())
         });
