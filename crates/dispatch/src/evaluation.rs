@@ -65,7 +65,7 @@ pub(crate) struct BatchRequests {
     pub(crate) home: Option<RangeId>,
     /// The outcome (true for commit) of each of this node's transactions that is decided, but that some range may not have applied yet.
     pub(crate) outcomes: BTreeMap<Id, bool>,
-    /// Whether leaders have lately completed all blind writes.
+    /// False for a while after a leader has refused a blind write.
     pub(crate) may_write_blind: bool,
 }
 

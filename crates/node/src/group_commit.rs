@@ -96,7 +96,7 @@ impl GroupCommit {
     pub(crate) fn should_seal(&mut self, now: Time, load: UncommittedWriteCounts) -> bool {
         self.writers = self.writers.max(load.open_writers + load.sealed_writers);
         if self.is_committing && load.sealed_entries == 0 {
-            // On busy cores a commit takes longer than the disk needs, and so does the way of the writers.
+            // On busy cores a commit takes longer than its sync, and writers also need longer to come back.
             let commit = now.since(self.delay_from).clamp(self.slow_sync, self.slow_sync * COMMIT_SYNCS_MAX);
             (self.is_committing, self.delay_from, self.waits_since) = (false, now, None);
             self.regrouping.record_batch_end(now, load.open_writers, usize::MAX, commit * 3 / 4);

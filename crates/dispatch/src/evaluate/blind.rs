@@ -82,8 +82,8 @@ impl<'a> BlindView<'a> {
         self.is_blind.set(self.needed.is_some() && is_blind(work));
     }
 
-    /// The keys that were not read, in order. None if the batch's sorted `changes` do not store one of them, or if other work has read it
-    /// afterwards: its command has failed, or had to delete it, and may have depended on the guess.
+    /// The keys that were shown as absent, in order. None if a result may depend on that guess: the batch's sorted `changes` do not store
+    /// such a key, or other work has read it afterwards.
     pub(super) fn take_unread(&self, changes: &[Change]) -> Option<Vec<Bytes>> {
         let mut unread = self.unread.take();
         unread.sort_unstable();

@@ -15,7 +15,7 @@ use super::proposals::Proposals;
 use crate::eval::view::IoMode;
 use crate::replica::Replica;
 
-/// The time of a blind evaluation may be so far behind that of the range. It shortens the lives of its keys by as much.
+/// How far the time of a blind evaluation may lag behind the range's. The keys that it writes expire that much earlier.
 const LAG_MS_MAX: u64 = 100;
 
 /// Those of a part's locked `reads` whose values its evaluation has used.
